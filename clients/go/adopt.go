@@ -2,8 +2,8 @@ package jobq
 
 import "context"
 
-// Adopt allows jobs to run in a restored or cloned database, which runs none until then. Call it
-// once, as part of a deliberate restore.
+// Adopt allows jobs to run in a restored or cloned database. No jobs run in such a database until
+// it is adopted. Call Adopt once, as part of a deliberate restore.
 //
 // Never call it at application startup. Every clone, such as a staging copy of production, would
 // then run the original's jobs a second time.

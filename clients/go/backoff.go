@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the most that jobq.fail accepts
+const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the longest delay for jobq.fail
 
 // BackoffFunc decides when a failed job is retried. It gets the number of the failed attempt,
 // starting at 1, and the handler's error.
@@ -36,7 +36,8 @@ func (r *jobRunner) planRetry(job *Job, err error) (delay string, noRetry bool) 
 		return "", false
 	}
 	if job.Reason() == AbortTimeout {
-		return "", false // the server expires the lease at the deadline, with the queue's backoff
+		// The server fails a timed-out attempt by itself, and applies the queue's backoff.
+		return "", false
 	}
 	defer func() {
 		if p := recover(); p != nil {

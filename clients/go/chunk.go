@@ -15,7 +15,7 @@ import (
 var (
 	errWaitInChunk = errors.New("a bulk handler cannot wait for signals or child jobs: use a " +
 		"regular handler")
-	// %.0w wraps ErrLost without its text, which would name the wrong cause.
+	// The %.0w verb wraps ErrLost but omits its message, which would be misleading here.
 	errPredecessorFailed = fmt.Errorf("an earlier job in the same group failed%.0w", ErrLost)
 )
 
@@ -113,7 +113,7 @@ func (r *jobRunner) bulkHandlerFor(job *Job) *bulkHandler {
 // jobChunk is a set of jobs that share one slot and one call to a bulk handler.
 type jobChunk struct {
 	*bulkHandler
-	leases       [][]*Job // the jobs by lease; only a group lease can have several
+	leases       [][]*Job // jobs grouped by lease; only a group lease has more than one job
 	freeCapacity int
 	full         chan struct{}
 	arrived      sync.WaitGroup // done once every job has joined or returned early
@@ -238,7 +238,9 @@ func (r *jobRunner) runChunk(first *Job, m *bulkHandler) {
 		}
 	}
 	for _, member := range members {
-		member.job.finished = true // including jobs requeued because a predecessor failed
+		// Mark every member finished, even those requeued because an earlier job in their group
+		// failed.
+		member.job.finished = true
 		member.job.cancel()
 	}
 }

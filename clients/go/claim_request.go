@@ -20,8 +20,10 @@ type claimRequest struct {
 	names          queryParam // text[] of queue names and patterns
 	queueLimits    string     // int[] with the job limit for each queue
 	maxJobs        int
-	groupBatchSize string        // int[] with each queue's job limit per group lease
-	maxWait        time.Duration // time until an omitted full queue should be rechecked
+	groupBatchSize string // int[] with each queue's job limit per group lease
+	// maxWait limits how long the claim may block. Queues with no free slots are left out of the
+	// claim, so it must return in time for us to check them again.
+	maxWait time.Duration
 }
 
 // findQueue returns the requested queue with this name, falling back to a matching pattern.

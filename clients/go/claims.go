@@ -45,8 +45,8 @@ type claimer struct {
 	queueCount  int
 	queueOffset int                  // rotates the queue that a claim starts with
 	skipWait    bool                 // the next claim must return immediately
-	idle        bool                 // a claim has timed out, and no job has arrived since
-	wokenByJob  bool                 // a job has just interrupted the idle wait
+	idle        bool                 // the last claim timed out without returning any jobs
+	wokenByJob  bool                 // the idle wait just returned because a job arrived
 	emptyQueues map[*queueSlots]bool // for UntilEmpty: queues found empty since the last job
 }
 
@@ -106,14 +106,15 @@ func (c *claimer) run() {
 		if c.conn.pg == nil && c.conn.connect() != nil {
 			continue
 		}
-		// Skip the status report while claims are failing, because its success would be mistaken
-		// for a recovery. A worker with no queues never claims, so it has to report regardless.
+		// Skip the status report while claims are failing, because a successful report would make
+		// the connection look healthy again. A worker with no queues never claims, so it has to
+		// report regardless.
 		failing := c.conn.backoff > 0
 		if reporter.isDue() && (!failing || c.queueCount == 0) && !c.wokenByJob {
 			reporter.sendAlive()
 			continue
 		}
-		c.skipWait = c.skipWait || failing // detect a recovery promptly
+		c.skipWait = c.skipWait || failing // don't block, so that we notice a recovery promptly
 
 		c.mu.Lock()
 		if c.queuesChanged {
@@ -257,8 +258,8 @@ func (c *claimer) maxClaimWait() time.Duration {
 	return claimWait
 }
 
-// exitIfEmpty stops an UntilEmpty worker that has no jobs and found none in any queue, unless a
-// rate limit is holding jobs back.
+// exitIfEmpty is called when an UntilEmpty worker is idle and could not claim a job from any queue.
+// It stops the worker, unless a rate limit is holding jobs back.
 func (c *claimer) exitIfEmpty() {
 	heldBack := false
 	queues, _ := c.slots.list()

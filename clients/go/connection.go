@@ -300,9 +300,10 @@ func (c *connection) close() {
 }
 
 // interrupt cancels the running statement. That statement, or in rare cases the next one, fails
-// with sqlStateQueryCanceled. It does nothing behind a pooler, where no wait exceeds a second,
-// because a cancel request can crash PgBouncer before 1.21. It returns false if the server has not
-// responded in time.
+// with sqlStateQueryCanceled. It returns false if the server does not respond in time.
+//
+// Behind a pooler it does nothing, because a cancel request can crash PgBouncer before 1.21. On
+// such connections, the worker waits for jobs for at most a second at a time anyway.
 func (c *connection) interrupt() bool {
 	c.mutex.Lock()
 	pg, pooled := c.pg, c.behindPooler

@@ -16,11 +16,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// Access is what a [DashboardUser] may do.
+// Access is the permission level of a [DashboardUser].
 type Access string
 
 const (
-	// AccessRead only shows jobs.
+	// AccessRead allows viewing jobs, but not changing them.
 	AccessRead Access = "read"
 	// AccessWrite also allows changes, such as retrying or deleting jobs.
 	AccessWrite Access = "write"

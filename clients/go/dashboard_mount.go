@@ -78,7 +78,8 @@ func (m *dashboardMount) serve(c *dashboardCall) dashboardResponse {
 	return response
 }
 
-// lookUpRoute sets the call's route, and returns its file or statement.
+// lookUpRoute looks up the request path and sets c.route. It returns the route's content, which is
+// either a static file or a SQL statement.
 func (c *dashboardCall) lookUpRoute(query dashboardQuery) (content []byte, err error) {
 	var route string
 	err = query(routeLookupSQL, cmp.Or(c.path, "index.html")).Scan(&route, &content)

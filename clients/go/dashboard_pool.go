@@ -11,7 +11,7 @@ import (
 
 const (
 	dashboardMaxConnections = 2
-	// dashboardTimeout applies to waiting for a connection, and again to using it.
+	// dashboardTimeout limits the wait for a connection and, separately, the transaction itself.
 	dashboardTimeout = 10 * time.Second
 )
 

@@ -42,9 +42,10 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *Job) bool {
 		state == StateSuspended && attempt < job.Attempt {
 		return true
 	}
-	// The job may have been woken by a signal since, or completed in a queue that keeps no history.
-	// A claim lost in a failover looks the same, though, so assume this only if the lease has not
-	// expired and we have not reconnected since the claim.
+	// A suspended job may already have been woken by a signal, and a completed job leaves no row if
+	// its queue keeps no history. However, both cases look the same as a claim that was lost in a
+	// failover. We therefore accept them only if the lease has not expired and we have not
+	// reconnected since the claim.
 	l.mu.Lock()
 	now := time.Now()
 	leaseWasValid := !job.isOverdue(now) && now.Before(job.leaseExpiresAt) &&

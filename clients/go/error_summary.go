@@ -16,7 +16,7 @@ const (
 	minSummaryWords     = 8   // a first line with fewer words may be just a heading
 	wordsAfterShortLine = 5   // words to append to a short line; more might include job data
 	wordsAfterLeadIn    = 20  // words to add to a line that ends in a colon or an opening bracket
-	errorKindBytes      = 180 // length of the prefix that always counts toward the error kind
+	errorKindBytes      = 180 // the error kind is based on at least this many leading bytes
 	maxPartBytes        = 300 // the server reads only the start of an error
 )
 
@@ -27,8 +27,8 @@ var (
 	idPattern          = regexp.MustCompile(`[\w.:/@+-]*[\d@][\w.:/@+-]*`)
 )
 
-// summaryLine returns the message on one line, followed by the first root cause that it does not
-// mention.
+// summaryLine condenses the message to one line, and appends the first root cause that the line
+// does not already include.
 func summaryLine(message string, rootCauses []string) string {
 	line := toSingleLine(message)
 	for _, root := range rootCauses {

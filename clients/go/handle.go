@@ -202,8 +202,8 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			return err
 		})
 		committed = err == nil
-		// Stop the worker only if the closed pool is one we know. A custom begin function might use
-		// a different pool for the next job.
+		// If the pool is closed, stop the worker, but only if the handler is tied to that pool. A
+		// custom begin function might use a different pool for the next job.
 		if !began && job.runner != nil && pool.source != nil && isClosedPool(err) {
 			return nil, w.pools.handleClosed(job, err)
 		}

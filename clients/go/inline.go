@@ -37,8 +37,8 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	in.runReady(string(queues), stopAt)
 	for due := ""; due != stopAt && in.err == nil; in.runReady(string(queues), stopAt) {
 		due = in.queryValue(nextDueSQL, string(queues), checkedUntil, stopAt)
-		// A rate limit may have freed up since the last claim, in which case nextDueSQL reports no
-		// start time for it. Claim again before advancing the clock.
+		// A rate-limited job may have become ready since the last claim, and nextDueSQL would not
+		// report it. Claim again before advancing the clock.
 		for in.runReady(string(queues), stopAt) {
 			due = in.queryValue(nextDueSQL, string(queues), checkedUntil, stopAt)
 		}

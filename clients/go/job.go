@@ -41,7 +41,7 @@ type Job struct {
 	noRetry       bool                      // the backoff function returned Discard
 	retryIn       string                    // the backoff function's delay, as an interval
 	signals       []Signals                 // simulated signals; only set by Perform
-	performWorker *Worker                   // has the child jobs' handlers; only set by Perform
+	performWorker *Worker                   // provides handlers for child jobs under Perform
 
 	checkpoint   atomic.Pointer[[]byte] // latest checkpoint saved in this run, or nil
 	checkpointMu sync.Mutex             // serializes SaveCheckpoint calls
@@ -62,7 +62,7 @@ type Job struct {
 	hasPredecessor bool // an earlier job shares this group lease
 	hasTx          bool // the handler has begun a transaction
 	lockedByTx     bool // the handler's transaction has locked the job, so updates would block
-	finishingInTx  bool // the transaction is finishing the job, so even progress would block
+	finishingInTx  bool // the transaction is finishing the job, so progress writes would block
 
 	claimedAt      time.Time
 	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
@@ -71,7 +71,7 @@ type Job struct {
 	deadline       time.Time     // when the attempt times out, or zero
 	previous, next *Job          // links in leaseTracker's circular list
 	nextInGroup    *Job          // the next job in the same group lease
-	blockedJobID   int64         // job in the same group held back by deferBehindTimedOut
+	blockedJobID   int64         // ID of a job in the same group that must wait for this handler
 	outcomeOp      operation     // records the job's outcome
 	updates        *updateBuffer // nil until the first buffered update
 	member         *chunkMember  // nil unless the job is running in a chunk
@@ -145,7 +145,8 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 		}
 		return result, err
 	}
-	// Capture the transaction now. If do outlives it, the step must not be saved in a later one.
+	// Capture the transaction now. If the step function is still running when this transaction
+	// ends, its result must not be saved in a later transaction.
 	db := job.db
 	job.usedNames().inStep(ctx, name, func(stepCtx context.Context) {
 		if result, err = outcomeResultToError(do(stepCtx)); err != nil {

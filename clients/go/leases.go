@@ -97,8 +97,8 @@ func (l *leaseTracker) recordLoss(job *Job) {
 // expiry. The caller must hold mu.
 func (l *leaseTracker) scheduleChecks(job *Job) {
 	due := job.leaseExpiresAt.Add(job.leaseDuration/3 - job.leaseDuration)
-	// The interval counts from the server's response, so that slow heartbeats leave time for
-	// claims.
+	// Measure the heartbeat interval from when the server responded. Otherwise, slow heartbeats
+	// could run back to back and leave no time for claims.
 	if byInterval := job.confirmedAt.Add(l.heartbeatInterval); byInterval.Before(due) {
 		due = byInterval
 	}
@@ -149,8 +149,9 @@ func (j *Job) canContinueGroup() bool {
 }
 
 // deferBehindTimedOut keeps newly claimed jobs from overlapping with a handler that has timed out
-// but is not yet considered stuck. It releases the timed-out job's retry and one other job from its
-// group, which stalls a FIFO group but not a parallel one. The caller must hold mu.
+// but is still running, until that handler is considered stuck. If jobs includes a retry of the
+// timed-out job, we release it with a delay. We also hold back one job from the same group, which
+// is enough to stall a FIFO group but lets a parallel group continue. The caller must hold mu.
 func (l *leaseTracker) deferBehindTimedOut(jobs []*Job, now time.Time) {
 	for timedOut := range l.all() {
 		if timedOut.deadline.IsZero() || !timedOut.started || timedOut.finished {

@@ -12,7 +12,7 @@ type lifecycle struct {
 	mu *sync.Mutex
 
 	stopRequested chan struct{} // closed when the shutdown begins
-	closed        chan struct{} // closed when the connections must close
+	closed        chan struct{} // closed to tell the worker's connections to shut down
 
 	started     bool   // Run was called
 	pauseReason string // why the worker is paused, or ""
@@ -26,7 +26,7 @@ type lifecycle struct {
 // gracePeriod is the shutdown grace period.
 type gracePeriod struct {
 	deadline time.Time
-	explicit bool          // passed to Stop, as opposed to the default
+	explicit bool          // the deadline comes from an argument to Stop, not the default
 	changed  chan struct{} // wakes waitWithinGrace
 }
 

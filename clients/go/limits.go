@@ -40,7 +40,8 @@ func (l *workerLimits) remaining() int { return l.maxJobs - l.claimedJobs }
 func (l *workerLimits) canClaim(isIdle bool) bool {
 	switch {
 	case l.reached:
-	case l.claimedJobs >= l.maxJobs && isIdle: // until idle, releasing a job may lower the count
+	// Wait until the worker is idle, because the count can still drop if a job is released.
+	case l.claimedJobs >= l.maxJobs && isIdle:
 		l.markReached(fmt.Sprintf("reached the limit of %d jobs", l.claimedJobs))
 	// Run at least one job, so that a worker that starts out over the limit still makes progress.
 	case l.maxMemory > 0 && l.claimedJobs > 0 && residentBytes() > l.maxMemory:

@@ -22,7 +22,7 @@ type JobFilter struct {
 	GroupKey string
 	// Only jobs whose payload contains this JSON value, as with PostgreSQL's @> operator.
 	Has any
-	// Only jobs with this text in a string or number of the payload, ignoring case.
+	// Only jobs whose payload contains this text in any string or number, ignoring case.
 	HasText string
 	// Only jobs with this error kind. Requires StateDead.
 	ErrorKind string

@@ -15,9 +15,9 @@ const memberPageSize = 1000
 
 // BatchInfo holds a batch's member counts, as returned by [GetBatch].
 type BatchInfo struct {
-	// Whether CloseBatch has yet to be called.
+	// Whether the batch is still open, meaning that CloseBatch has not been called.
 	Open bool
-	// All members.
+	// The total number of members.
 	Total int64
 	// Members that have not finished, including running ones.
 	Waiting int64

@@ -23,7 +23,7 @@ type JobInfo struct {
 	Name string
 	// The job's state.
 	State JobState
-	// The name of the worker that took the job.
+	// The name of the worker that claimed the job.
 	Worker string
 	// The job's input. Unset for a finished job if its queue does not keep payloads.
 	Payload json.RawMessage
@@ -66,7 +66,7 @@ type Failure struct {
 	Attempt int
 	// The error message, if any.
 	Error string
-	// The name of the worker that took the job.
+	// The name of the worker that ran the attempt.
 	Worker string
 	// When the attempt started, if known.
 	StartedAt time.Time `json:"started_at"`
@@ -80,7 +80,8 @@ func (j *JobInfo) Ended() bool {
 		j.State == StateCancelled || j.State == StateExpired
 }
 
-// jobRowsSQL wraps a SQL call that returns jobs in a FROM item, aliased j, with JobInfo's columns.
+// jobRowsSQL takes a call to a SQL function that returns jobs, and builds a FROM item from it. The
+// item is aliased j and has JobInfo's columns.
 func jobRowsSQL(call string) string {
 	return `(SELECT *, CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind
 		FROM ` + call + ") j"

@@ -72,7 +72,7 @@ type QueueSettings struct {
 	IsolateAbove int `json:"isolate_above"`
 	// What a FIFO group does while a job waits for its retry. Defaults to OnRetryHold.
 	OnRetry GroupRetryPolicy `json:"on_retry"`
-	// What a FIFO group does when a job dies. Defaults to OnDeadBlock.
+	// What a FIFO group does when a job fails permanently. Defaults to OnDeadBlock.
 	OnDead GroupDeadPolicy `json:"on_dead"`
 	// The size limit in bytes for each payload, set of headers, result, progress value and signal.
 	// Defaults to 262,144 (256 KiB).
@@ -86,8 +86,8 @@ type QueueSettings struct {
 	// How long the queue keeps dead jobs before deleting them. A job that blocks a FIFO group is
 	// not deleted. Defaults to 30 days.
 	KeepDead time.Duration `json:"keep_dead"`
-	// The queue that receives a new job whenever a job dies. It must exist, and needs its own
-	// handler. Defaults to none.
+	// The queue that receives a new job whenever a job fails permanently. It must exist, and needs
+	// its own handler. Defaults to none.
 	DeadLetterQueue string `json:"dead_letter_queue"`
 	// Whether to send a PostgreSQL NOTIFY on the channel jobq_<queue> when there is work. This
 	// library's workers do not need it. Defaults to false.

@@ -24,7 +24,7 @@ type ScheduleInfo struct {
 	State ScheduleState
 	// The policy for runs missed during downtime.
 	Missed MissedPolicy
-	// The policy while the previous job is unfinished.
+	// What happens if a run is due before the previous job has finished.
 	Overlap OverlapPolicy
 	// Whether the schedule is paused.
 	Paused bool

@@ -66,8 +66,8 @@ var (
 )
 
 // runEnqueueMiddleware runs send inside the enqueue middleware. It fails if middleware replaces an
-// element of jobs, because ignoring the replacement could store a payload that was meant to be
-// encrypted in plaintext.
+// element of jobs. The replacement might hold an encrypted payload, so silently ignoring it could
+// store the plaintext.
 func (d Definition[T]) runEnqueueMiddleware(ctx context.Context, jobs []*NewJob, send Next) error {
 	exposedJobs := append([]*NewJob{}, jobs...)
 	return runMiddleware(ctx, d.aroundEnqueue, exposedJobs, func(ctx context.Context) error {

@@ -52,11 +52,13 @@ type operation struct {
 	delay       string // SQL interval, or "" if there is none
 	queue       string // target queue for child jobs or a cool-down
 	lines       [][]byte
-	extraWeight int                    // extra count toward maxUnsentOperations
-	seq         int                    // last line's number; lets the server skip duplicates
-	final       bool                   // actionFail: don't retry; actionFlush: see restoreUpdates
-	reply       chan operationResponse // nil unless a handler is waiting for the response
-	logFailure  func()                 // if set, logs the failure once the server responds
+	extraWeight int // extra weight when counted toward maxUnsentOperations
+	seq         int // number of the last log line, for deduplication
+	// For actionFail, final means that the job must not be retried. For actionFlush, it moves the
+	// job's postponed updates back into its buffer (see restoreUpdates).
+	final      bool
+	reply      chan operationResponse // nil unless a handler is waiting for the response
+	logFailure func()                 // if set, logs the failure once the server responds
 
 	transientFailures int
 }

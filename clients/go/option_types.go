@@ -1,7 +1,7 @@
 package jobq
 
 // Each kind of call has its own option interface, so the compiler rejects an option that the call
-// does not support. An option that suits several calls returns an interface that embeds theirs.
+// does not support. If an option is valid in several calls, its type embeds each call's interface.
 
 // EnqueueOption configures a job in [Definition.Enqueue], [Definition.EnqueueMany] or
 // [Definition.OpenBatch], or sets a default in [Define]. Every [JobOption] and [ChildOption] is
@@ -91,8 +91,8 @@ type LimitOption interface {
 // callOption sets arguments of a SQL function.
 type callOption interface{ apply(*sqlCall) }
 
-// optionFunc implements all of these interfaces. A constructor's return type decides where it is
-// valid.
+// optionFunc implements every option interface. The return type of an option's constructor
+// determines which calls accept the option.
 type optionFunc func(*sqlCall)
 
 func (o optionFunc) apply(a *sqlCall) { o(a) }

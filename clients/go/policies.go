@@ -76,9 +76,9 @@ type CrashPolicy string
 const (
 	// Use OnCrashFail for jobs limited to one attempt, and otherwise OnCrashRetry.
 	OnCrashAuto CrashPolicy = "auto"
-	// Don't use an attempt. Five crashes in a row still mark the job dead.
+	// A crash does not count as an attempt. Five crashes in a row still mark the job dead.
 	OnCrashRetry CrashPolicy = "retry"
-	// Use an attempt.
+	// A crash counts as a failed attempt.
 	OnCrashFail CrashPolicy = "fail"
 )
 
@@ -87,18 +87,18 @@ type GroupRetryPolicy string
 
 // The policies for a retry in a FIFO group.
 const (
-	// Preserve the order.
+	// Hold back later jobs to preserve the order.
 	OnRetryHold GroupRetryPolicy = "hold"
 	// Let later jobs run.
 	OnRetryPass GroupRetryPolicy = "pass"
 )
 
-// GroupDeadPolicy decides what a FIFO group does when a job dies. See [OnDead].
+// GroupDeadPolicy decides what a FIFO group does when a job fails permanently. See [OnDead].
 type GroupDeadPolicy string
 
 // The policies for a dead job in a FIFO group.
 const (
-	// Wait for UnblockGroup.
+	// Block the group until UnblockGroup is called.
 	OnDeadBlock GroupDeadPolicy = "block"
 	// Continue with the next job.
 	OnDeadSkip GroupDeadPolicy = "skip"

@@ -85,9 +85,9 @@ type postponedLease struct {
 	round, nextBlockingRound int
 }
 
-// add postpones an operation, unless the worker has exited. It drops updates for a job that has
-// lost its lease, and waits whose handler has already returned, because they would only delay
-// shutdown or the job's outcome.
+// add postpones an operation, unless the worker has exited. Two kinds of operations are dropped
+// instead, because they would only delay shutdown or the job's outcome: updates for a job that has
+// lost its lease, and suspend or await requests from a handler that has already returned.
 func (p *postponedOperations) add(o *operation) {
 	p.mu.Lock()
 	obsolete := o.job.leaseGone && o.action == actionUpdate ||
@@ -135,9 +135,10 @@ func (p *postponedOperations) filterPostponed(ops []*operation) (sendable []*ope
 	return sendable
 }
 
-// retry resends a lease's operations. Most retries do not wait for a lock. But a series of short
-// transactions can keep a job locked indefinitely, so rounds 1, 2, 4 and so on block. However many
-// jobs are locked, blocking retries use at most a fifth of the time.
+// retry resends a lease's operations. Most retries give up immediately if the job is still locked.
+// However, a series of short transactions could keep it locked indefinitely, so we wait for the
+// lock in rounds 1, 2, 4 and so on. These waits take up at most 20% of the results loop's time, no
+// matter how many jobs are locked.
 func (p *postponedOperations) retry(key leaseKey, send func([]*operation, time.Duration)) {
 	lease, start := p.byLease[key], time.Now()
 	ops := lease.ops

@@ -26,13 +26,13 @@ const (
 
 // JobQuery selects a page of jobs for [QueryJobs].
 type JobQuery struct {
-	// The queue names. An empty list matches no jobs, and neither does a queue that is missing or
-	// that your role cannot read.
+	// The queue names. An empty list matches no jobs. Queues that do not exist or that your role
+	// cannot read are ignored.
 	Queues []string
 	// Only jobs in these states. Nil matches all states, but an empty list matches none.
 	States []JobState
-	// If true, only jobs with at least one attempt, including a running one. If false, only jobs
-	// without any. Nil matches both.
+	// If true, only jobs that have started at least one attempt. If false, only jobs with no
+	// attempts. Nil matches both.
 	Attempted *bool
 	// The sort order. Defaults to NewestFirst.
 	Order JobOrder

@@ -59,8 +59,8 @@ func KeepDead(d time.Duration) QueueOption {
 	return setArg("keep_dead", "interval", formatInterval(d))
 }
 
-// DeadLetterQueue sets the queue that receives a new job whenever a job dies. It must exist, and
-// needs its own handler. The default is none.
+// DeadLetterQueue sets the queue that receives a new job whenever a job fails permanently. It must
+// exist, and needs its own handler. The default is none.
 func DeadLetterQueue(name string) QueueOption { return setArg("dead_letter_queue", "text", name) }
 
 // MaxPayloadBytes sets the size limit in bytes for each payload, set of headers, result, progress
@@ -79,7 +79,7 @@ func OnRetry(policy GroupRetryPolicy) QueueOption {
 	return setArg("on_retry", "text", string(policy))
 }
 
-// OnDead sets what a FIFO group does when a job dies. The default is [OnDeadBlock].
+// OnDead sets what a FIFO group does when a job fails permanently. The default is [OnDeadBlock].
 func OnDead(policy GroupDeadPolicy) QueueOption { return setArg("on_dead", "text", string(policy)) }
 
 // OnCrash sets whether a worker crash uses up an attempt. The default is [OnCrashAuto].

@@ -11,7 +11,7 @@ import (
 
 const (
 	maxLag               = time.Second // stop claiming if an operation has waited this long
-	maxUnsentOperations  = 10000       // stop claiming above this backlog, postponed included
+	maxUnsentOperations  = 10000       // stop claiming if more operations than this are unsent
 	maxTransientFailures = 5           // per operation; outcomes are retried without limit
 )
 
@@ -25,9 +25,10 @@ type resultWriter struct {
 	leases *leaseTracker
 
 	// Only used by the loop.
-	conn             *connection
-	postponed        *postponedOperations
-	unhandledRetryAt time.Time // when the most recently released unhandled job is due again
+	conn      *connection
+	postponed *postponedOperations
+	// When the jobs that we last released for lack of a handler become ready again.
+	unhandledRetryAt time.Time
 
 	// Protected by mu.
 	workReady     *sync.Cond   // signaled when the loop has something to do
@@ -122,8 +123,8 @@ func (r *resultWriter) sendAll(batch []*operation, lockTimeout time.Duration) {
 	}
 }
 
-// sendUnhandled releases jobs that have no handler. It delays them by a millisecond each, so that
-// they cannot keep the worker busy.
+// sendUnhandled releases jobs that have no handler. The delay grows by one millisecond per job, so
+// that the worker does not spin claiming and releasing them.
 func (r *resultWriter) sendUnhandled(ops []*operation, lockTimeout time.Duration) {
 	delay := max(time.Until(r.unhandledRetryAt), 0) + time.Duration(len(ops))*time.Millisecond
 	r.unhandledRetryAt = time.Now().Add(delay)

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// prefetchWindow is how far ahead to prefetch: we claim the jobs that we expect to start within it.
+// prefetchWindow is how far ahead we prefetch. We claim as many extra jobs as we expect to start
+// within this time.
 const prefetchWindow = 20 * time.Millisecond
 
 const (
@@ -99,7 +100,9 @@ type queueSlots struct {
 	chunkSize        int                // jobs per slot, or 0 if the queue has no bulk handler
 	openChunks       map[*jobChunk]bool // chunks that hold a slot and are still filling
 	pendingCoolDowns int                // cool-downs that have not reached the server yet
-	claimIsStale     bool               // a cool-down began mid-claim, so release the claimed jobs
+	// claimIsStale is set if a cool-down began while a claim was in flight. The jobs returned by
+	// that claim must be released.
+	claimIsStale bool
 }
 
 // freeCapacity returns how many more jobs the slots can start, beyond those already waiting.
@@ -111,8 +114,9 @@ func (q *queueSlots) freeCapacity() int {
 	return free
 }
 
-// capacity returns how many jobs to claim for the queue now. While prefetched jobs remain, it lets
-// capacity accumulate, because a large claim costs little more than a small one.
+// capacity returns how many jobs to claim for the queue now. If prefetched jobs are still waiting
+// and only a few more would fit, it returns 0, because one large claim is much cheaper than several
+// small ones.
 func (q *queueSlots) capacity() int {
 	prefetch := 0
 	if q.meanRunTime > 0 {
@@ -128,9 +132,11 @@ func (q *queueSlots) capacity() int {
 	return capacity
 }
 
-// timeUntilFreeSlot returns how long a claim that omits this full queue may block. This is half the
-// estimated time until a slot frees up. Once that estimate has passed, it is a small fraction of
-// the run time, so that slots don't sit idle for long.
+// timeUntilFreeSlot returns how soon to check this queue again when all of its slots are busy. Such
+// a queue is left out of the next claim, so that claim must not block any longer than this.
+//
+// The result is half the estimated time until a slot frees up. If the jobs run longer than
+// estimated, it is a small fraction of their run time, so that slots don't sit idle for long.
 func (q *queueSlots) timeUntilFreeSlot(now time.Time) time.Duration {
 	since := now.Sub(q.claimedAt)
 	wait := max((q.meanRunTime/time.Duration(q.limit)-since)/2, max(q.meanRunTime, since)/16)

@@ -55,13 +55,13 @@ type WorkerState string
 
 // The worker states.
 const (
-	// Holds jobs from the queue.
+	// The worker has claimed jobs from the queue.
 	WorkerBusy WorkerState = "busy"
-	// Holds no jobs from the queue.
+	// The worker currently has no jobs from the queue.
 	WorkerIdle WorkerState = "idle"
-	// Receives no new jobs, because of the SQL function jobq.drain_worker.
+	// The worker receives no new jobs, because jobq.drain_worker was called for it.
 	WorkerDraining WorkerState = "draining"
-	// Has stopped sending heartbeats.
+	// The worker has stopped sending heartbeats.
 	WorkerSilent WorkerState = "silent"
 )
 
@@ -70,13 +70,13 @@ type ScheduleState string
 
 // The schedule states.
 const (
-	// Enqueues jobs.
+	// The schedule enqueues jobs as they become due.
 	ScheduleActive ScheduleState = "active"
-	// Paused or not enabled.
+	// The schedule is paused or disabled.
 	ScheduleDisabled ScheduleState = "disabled"
-	// Its only run has passed.
+	// The schedule was set to run only once, and that time has passed.
 	ScheduleFinished ScheduleState = "finished"
-	// Its time zone or expression is no longer valid.
+	// The schedule's time zone or cron expression is no longer valid.
 	ScheduleBroken ScheduleState = "broken"
 )
 
@@ -87,7 +87,7 @@ type ScheduleOutcome string
 const (
 	// A job was enqueued.
 	OutcomeEnqueued ScheduleOutcome = "enqueued"
-	// The previous job was unfinished.
+	// The run was skipped because the previous job had not finished.
 	OutcomeSkipped ScheduleOutcome = "skipped"
 	// The run was missed during downtime.
 	OutcomeMissed ScheduleOutcome = "missed"
@@ -133,7 +133,7 @@ type SignalStatus string
 const (
 	// The job was waiting for the signal.
 	SignalWoken SignalStatus = "woken"
-	// The signal was stored for later. This also applies to a dead job.
+	// The signal was stored for later. Signals sent to a dead job are stored too.
 	SignalKept SignalStatus = "kept"
 	// An earlier signal had the same name and unique key.
 	SignalDuplicate SignalStatus = "duplicate"

@@ -30,9 +30,9 @@ const (
 	EventGroupUnblocked EventName = "group_unblocked"
 )
 
-// The events that do not depend on [Events].
+// These events are published regardless of the [Events] setting.
 const (
-	// The queue has reached its alert_dead setting.
+	// The number of dead jobs has reached the queue's alert_dead threshold.
 	EventDeadAlert EventName = "dead_alert"
 	// The subscription may have missed events.
 	EventLost EventName = "lost"
@@ -73,8 +73,8 @@ type Event struct {
 	Delay time.Duration
 	// How long the attempt ran.
 	Duration time.Duration
-	// For "lost", the most events that may be missing, if known. For "dead_alert", the number of
-	// dead jobs.
+	// For a "lost" event, an upper bound on the number of missed events, if known. For a
+	// "dead_alert" event, the number of dead jobs.
 	Count int64
 	// The job's result, for a "completed" event.
 	Result json.RawMessage
@@ -95,8 +95,8 @@ type Subscription struct {
 
 // Subscribe subscribes to a queue's events, starting now.
 //
-// Enable them first with the [Events] option. The call fails if the queue publishes no
-// events, or not the ones you ask for. Name no events to receive all that it publishes. Pass a pool
+// Enable them first with the [Events] option. The call fails if the queue publishes no events, or
+// not the ones you ask for. Omit events to receive everything that the queue publishes. Pass a pool
 // as db.
 //
 // Subscriptions work behind a pooler and survive server restarts, but events are not durable. If a

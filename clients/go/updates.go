@@ -19,8 +19,8 @@ const (
 
 const progressInterval = time.Second // minimum time between a job's progress updates
 
-// logBytesPerOperation is how many bytes of a finished job's unsent log count as one operation
-// toward maxUnsentOperations. Without this backpressure, unsent logs would pile up as new jobs
+// A finished job's unsent log lines count toward maxUnsentOperations, at one operation per
+// logBytesPerOperation bytes. Without this backpressure, unsent logs would pile up as new jobs
 // start.
 const logBytesPerOperation = 100
 

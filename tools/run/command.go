@@ -20,8 +20,9 @@ import (
 
 const exitDataError = 65 // EX_DATAERR from sysexits.h
 
-// stopSignalGrace is how long to wait for the worker's own stop signal after one kills a command,
-// in case the whole service is being stopped. It is a variable so that tests can extend it.
+// stopSignalGrace applies when a command is killed by a stop signal such as SIGTERM. The whole
+// service may be stopping, so we wait this long to see whether the worker gets a signal too. It is
+// a variable so that tests can extend it.
 var stopSignalGrace = time.Second
 
 // commandTarget runs a command for each job.
@@ -78,8 +79,8 @@ func (p *commandTarget) run(
 		stdout.copyTo, stderr.copyTo = os.Stdout, os.Stderr
 	}
 	if deadline, ok := job.Deadline(); ok {
-		// The server rejects log lines once the job times out, so stop buffering stdout halfway
-		// there.
+		// The server rejects log lines once the job has timed out, so flush the buffered stdout to
+		// the job log when half of the time is up.
 		timer := time.AfterFunc(time.Until(deadline)/2, stdout.stopBuffering)
 		defer timer.Stop()
 	}

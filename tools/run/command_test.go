@@ -359,7 +359,8 @@ func TestJobIsReleasedIfCommandIsSignaledBeforeWorker(t *testing.T) {
 	f.equal("job outcome", outcome(id), "ready 0")
 }
 
-// Claiming the last job is not a shutdown. Otherwise, a crashing job would be retried forever.
+// Reaching --max-jobs must not be treated as a shutdown while the last job is running. If it were,
+// a crashing job would be released without using an attempt, and retried forever.
 func TestCrashAtMaxJobsLimitUsesAttempt(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueueScript(`kill -9 $$`, "")
@@ -425,7 +426,8 @@ func TestTimeoutIsNotLoggedAsALostLease(t *testing.T) {
 func TestCommandStartFailurePausesWorker(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueue("{}", "")
-	worker := f.start("--max-jobs", "1", "--", "./job") // the released job must not count
+	// The job is released when the command fails to start, which must not count toward --max-jobs.
+	worker := f.start("--max-jobs", "1", "--", "./job")
 	f.awaitFile("log", "is paused: cannot start command ./job")
 	f.write("job", "#!/no/such/interpreter\n")
 	f.awaitFile("log", "check the interpreter")
@@ -441,7 +443,8 @@ func TestCommandCanFinishJobInSQL(t *testing.T) {
 		return `psql -XAtqc "SELECT jobq.` + function + `($JOBQ_JOB_ID, $JOBQ_TOKEN` + more + `)" >/dev/null; `
 	}
 	suspend := call("suspend", ", 'w'")
-	// A witness job runs alongside the job under test. Its lease renewals reveal the heartbeats.
+	// A second job, the witness, runs alongside the job under test. We watch its lease expiry time
+	// to tell when the worker has sent a heartbeat.
 	const witness = `until [ -s pid ] && ! kill -0 $(cat pid) 2>/dev/null; do sleep 0.02; done`
 	const linger = `lease() { psql -XAtc "SELECT lease_expires_at FROM jobq.job($witness)"; }; ` +
 		`for _ in 1 2; do old=$(lease); while [ "$(lease)" = "$old" ]; do sleep 0.2; done; done; `

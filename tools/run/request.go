@@ -23,7 +23,8 @@ import (
 const (
 	connectTimeout = 5 * time.Second        // includes DNS lookup and the TLS handshake
 	probeHoldTime  = 200 * time.Millisecond // how long a probe's connection must stay open
-	// How long a job's connection must stay open if the target hasn't responded in the last second.
+	// If the target hasn't responded in the last second, we check that a new connection stays open
+	// for this long before we send a job on it.
 	idleCheckHoldTime = 50 * time.Millisecond
 )
 

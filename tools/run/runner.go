@@ -69,8 +69,9 @@ func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (
 	return outputToResult(output), err
 }
 
-// waitForShutdown reports whether the worker is stopping, or starts to before the timeout expires
-// or ctx is done. We have to wait because a service's processes can be signaled in any order.
+// waitForShutdown waits for the worker to begin shutting down. It returns false if the timeout
+// expires or ctx is done first. We have to wait because a service's processes can be signaled in
+// any order.
 func (r *runner) waitForShutdown(ctx context.Context, timeout time.Duration) bool {
 	for deadline := time.Now().Add(timeout); !r.worker.Health().Stopping; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) || ctx.Err() != nil {

@@ -31,8 +31,9 @@ const (
 
 // These are variables so that tests can extend them.
 var (
-	killGrace   = 2 * time.Second // between SIGTERM and SIGKILL
-	orphanGrace = time.Second     // for children, such as tee, to finish after the command exits
+	killGrace = 2 * time.Second // delay between SIGTERM and SIGKILL
+	// orphanGrace is how long a command's children, such as tee, may keep running after it exits.
+	orphanGrace = time.Second
 )
 
 // stopSignals are the signals that process managers use to stop a service. Images based on php:fpm
@@ -77,7 +78,8 @@ func runSupervised(ctx context.Context, command *exec.Cmd) (supervisorReport, er
 		Stdout:     command.Stdout,
 		Stderr:     command.Stderr,
 		ExtraFiles: []*os.File{controlReader, reportWriter},
-		// A new session keeps Ctrl-C, and signals to the worker's process group, away from the job.
+		// Use a new session, so that the job doesn't receive Ctrl-C or other signals sent to the
+		// worker's process group.
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	err = supervisor.Start()

@@ -1,7 +1,7 @@
 import { checkConnection, queryRows, type Connection } from './database';
 
 /**
- * Allows a restored or cloned database to run its jobs. Until then, a copy runs none.
+ * Allows jobs to run in a restored or cloned database. No jobs run there until you call this.
  *
  * **Never call this at application startup.** A staging copy of your production database would then
  * run production's jobs a second time. Call it only in a deliberate restore, once the original

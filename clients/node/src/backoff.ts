@@ -40,8 +40,8 @@ export function planRetry(
 		const delay = backoff?.(run.attempt, error);
 		if (delay == null) return QUEUE_BACKOFF;
 		throwIfOutcome(delay);
-		// intervalParam() throws for a promise, but an unhandled rejection would still crash the
-		// worker.
+		// If the function returned a promise, intervalParam() will throw below. Attach a handler
+		// first, so that an unhandled rejection can't crash the worker.
 		if (types.isPromise(delay)) delay.catch(() => {});
 		return {
 			retry: true,

@@ -44,8 +44,8 @@ type MemberRow = Omit<BatchMember, 'finishedAt'> & { finishedAt: string | null }
 
 const PAGE_SIZE = 1000;
 
-// Going through jobq.job() turns a missing batch into no rows. An error would abort the caller's
-// transaction.
+// The join with jobq.job() makes the query return no rows for a missing batch. Otherwise it would
+// raise an error and abort the caller's transaction.
 const BATCH_COUNTS_SQL = `SELECT to_json(b)::text AS value
 	FROM jobq.job($1::text::bigint) j, jobq.batch(j.job_id) b`;
 const BATCH_MEMBERS_SQL = `SELECT json_build_object('id', m.job_id::text, 'name', m.name, 'state', m.state,

@@ -115,9 +115,9 @@ class HandlerServer {
 		this.#send({ ready: true });
 	}
 
-	// Called when the worker has exited or has retired this process. If a job is running, kill the
-	// whole process group. Otherwise exit normally, after sending SIGTERM to any subprocesses that
-	// earlier jobs left behind.
+	// Called when the worker has exited or no longer needs this process. If a job is running, kill
+	// the whole process group. Otherwise exit normally, after sending SIGTERM to any subprocesses
+	// that earlier jobs left behind.
 	#exit() {
 		const signal = this.#watchdog.isBusy ? 'SIGKILL' : 'SIGTERM';
 		if (process.platform !== 'win32') process.kill(0, signal);

@@ -12,12 +12,14 @@ import type { Awaitable } from './types';
 import { textParam } from './values';
 import { withExclusiveWait } from './waits';
 
-// These symbols are global, because a job and a definition can come from two copies of the library.
+// Key for the definition method that runs the enqueue middleware, serializes the child jobs for
+// jobq.spawn(), and passes them to send().
 //
-// Definition method that runs the enqueue middleware, serializes the child jobs for jobq.spawn(),
-// and passes them to send().
+// This symbol and the two below are global, because a job and a definition can come from different
+// copies of the library.
 export const SERIALIZE_CHILDREN = Symbol.for('jobq.asChildren');
-// Job methods: check whether a step has been saved, and spawn child jobs and wait for them.
+// Keys for internal job methods. HAS_STEP checks whether a step's result has been saved.
+// AWAIT_CHILDREN spawns child jobs and waits for them.
 export const HAS_STEP = Symbol.for('jobq.hasStep');
 export const AWAIT_CHILDREN = Symbol.for('jobq.await');
 

@@ -48,9 +48,9 @@ export function toSingleHandler(bulkHandler: BulkFunction): HandlerFunction {
 
 // The jobs for one call to a bulk handler. Together, they occupy a single slot.
 export class JobChunk {
-	leases: JobRun[][] = []; // jobs by lease; only a group lease has more than one
+	leases: JobRun[][] = []; // jobs grouped by lease; only a group lease has more than one job
 	outcomes = new Map<JobRun, [failed: boolean, value: unknown]>(); // outcomes collected so far
-	timer?: NodeJS.Timeout; // stops waiting for more jobs
+	timer?: NodeJS.Timeout; // fires when we should stop waiting for more jobs
 	size = 0;
 	capacity: number;
 	readonly handler: BulkHandler;

@@ -21,12 +21,12 @@ const MAX_CLAIM_JOBS = 1000;
 const CLAIM_WAIT_MS = 1000;
 const IDLE_WAIT_MS = 30000;
 const RESPONSE_TIMEOUT_MS = 5000;
-const SMALL_CLAIM_JOBS = 32; // above this, the per-job overhead of a claim is low
+const SMALL_CLAIM_JOBS = 32; // claims with fewer jobs than this have a high per-job overhead
 const SMALL_CLAIM_DELAY_MS = 1; // delay after a small claim
 const QUEUE_RETRY_DELAY_MS = 1000; // how long to skip a queue after a failed claim
 
-// A claim is smaller than the prefetch buffer, so that the server can build the next response while
-// the worker is still parsing large payloads.
+// The size limit for one claim is lower than that of the prefetch buffer, so that the server can
+// build the next response while the worker is still parsing large payloads.
 const MAX_CLAIM_BYTES = 1e6;
 const CLAIM_SQL = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5,
 	${MAX_CLAIM_BYTES}, $6)`;
@@ -79,7 +79,9 @@ export class Claimer {
 	#nextHeartbeatAt = Infinity;
 	#hitByteLimit = false; // the last claim reached MAX_CLAIM_BYTES
 	#isIdle = false; // the last claim waited the full CLAIM_WAIT_MS and found no jobs
-	#idleWaitQueues: QueueSlots[] | null = null; // #queues at the start of the current long wait
+	// The value of #queues when the current jobq.wait() call began, or null if there is no such
+	// call.
+	#idleWaitQueues: QueueSlots[] | null = null;
 	#endSleep: (() => void) | null = null;
 	#wakeRequested = false; // wake() was called during this loop iteration
 
@@ -203,13 +205,13 @@ export class Claimer {
 		const canWaitLong = !this.isRouter && !this.#connection.overridesIsolation;
 		this.#isIdle = claimedCount === 0 && wait === CLAIM_WAIT_MS && canWaitLong;
 		if (claimedCount === 0 && wait === 0) await this.#sleepUntilWoken(performance.now());
-		// A small claim that drained the queues means that jobs are trickling in. Sleep briefly to
-		// let them accumulate, which saves most of the round trips.
 		else if (
 			claimedCount > 1 &&
 			claimedCount < Math.min(requested, SMALL_CLAIM_JOBS) &&
 			!this.#hitByteLimit
 		) {
+			// A small claim that drained the queues means that jobs are trickling in. Sleep briefly
+			// to let them accumulate, which saves most of the round trips.
 			await sleep(SMALL_CLAIM_DELAY_MS);
 		}
 		return true;
@@ -370,7 +372,8 @@ export class Claimer {
 			[`{${runs.map((run) => run.id).join()}}`, `{${runs.map((run) => run.token).join()}}`],
 			RESPONSE_TIMEOUT_MS,
 		);
-		// Measure from the response, so that even a very short interval leaves time for claims.
+		// Measure the interval from when the server responded. Otherwise, with a very short
+		// interval, heartbeats would run back to back and leave no time for claims.
 		let next = performance.now() + this.#heartbeatInterval;
 		for (const run of runs) {
 			run.leaseExpiresAt = now + run.leaseDuration;

@@ -74,7 +74,7 @@ export class Connection {
 	// own transaction. A session-wide SET would leak to a pooler's other clients.
 	overridesIsolation = false;
 	sessionLiveness = false; // have the server release our groups as soon as we disconnect
-	applicationName = 'jobq'; // unless the URL, the configuration or PGAPPNAME sets one
+	applicationName = 'jobq'; // default; the URL, client config or PGAPPNAME can override it
 	#poolerDetected = false; // a prepared statement error revealed a pooler
 	#preparedStatements = new Map<string, StatementConfig>(); // keyed by SQL text
 	#database;

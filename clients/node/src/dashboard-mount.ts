@@ -23,7 +23,7 @@ const SECURITY_HEADERS = {
 	'Cache-Control': 'no-store',
 };
 
-// Hints for a failed lookup, by SQLSTATE.
+// Maps the SQLSTATE of a failed route lookup to a hint for the user.
 const SETUP_HINTS: Record<string, string> = {
 	'0A000': 'Connect the dashboard to a shard.',
 	'3F000': 'Run CREATE EXTENSION jobq in this database.',
@@ -34,7 +34,8 @@ const SETUP_HINTS: Record<string, string> = {
 interface HttpRequest {
 	method: string;
 	path: string; // relative to the mount, without a leading slash
-	redirect?: string; // set if the page's relative URLs would not resolve from this URL
+	// Where to redirect the browser if the page's relative links would break at the requested URL.
+	redirect?: string;
 	header: (name: string) => string | undefined;
 	body(): AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 }
@@ -91,8 +92,9 @@ const outcomeUnknownError = () =>
 		'Check whether it took effect before you try again.',
 	);
 
-// Uses only headers that scripts cannot set. With permissive CORS, another site could send any
-// other header, including X-Forwarded-Host.
+// Rejects cross-origin requests. The origin check trusts only headers that scripts cannot set,
+// because a permissive CORS policy would let another site forge any others, including
+// X-Forwarded-Host.
 function checkOrigin({ header }: HttpRequest): void {
 	const [site, origin, host] = ['sec-fetch-site', 'origin', 'host'].map(header);
 	const sameHost =
@@ -149,7 +151,8 @@ export class DashboardMount<Req> {
 		this.#log = new WorkerLog(options.logger);
 	}
 
-	// Never rejects. "original" is the framework's request, for authorize().
+	// Handles a request, and turns any error into a response. The original argument is the
+	// framework's own request object, which is passed to authorize().
 	async serve(original: Req, request: HttpRequest): Promise<HttpResponse> {
 		const { method, path, redirect } = request;
 		let call: DashboardCall;
@@ -197,7 +200,7 @@ export class DashboardMount<Req> {
 				throw new TypeError("authorize must return { name, access: 'read' | 'write' }");
 			}
 		} catch (err) {
-			// The error can quote the request, which must not be able to forge a log line.
+			// The error may contain text from the request, so sanitize it to prevent log injection.
 			const reason = sanitizeLogLine(errorText(err));
 			this.#log.write('warn', `dashboard request denied because authorize failed: ${reason}`);
 		}

@@ -75,7 +75,8 @@ export class DashboardPool {
 		}
 	}
 
-	// pg cannot cancel connect(), so after a timeout, the slot stays in use until it settles.
+	// Waits for a free slot, and then checks out a client. pg cannot cancel pool.connect(), so if
+	// we time out, the slot stays in use until that call settles.
 	async #connect(): Promise<PoolClient> {
 		let start!: () => void;
 		const slot = new Promise<void>((resolve) => {

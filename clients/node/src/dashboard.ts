@@ -10,7 +10,10 @@ import type { Pool } from './worker-options';
 export interface DashboardUser {
 	/** Shown on the page and logged with each change. Must not be empty. */
 	name: string;
-	/** `'read'` only shows jobs. `'write'` also allows changes, such as retrying or deleting. */
+	/**
+	 * `'read'` allows only viewing. `'write'` also allows changes, such as retrying or deleting
+	 * jobs.
+	 */
 	access: 'read' | 'write';
 }
 
@@ -54,8 +57,9 @@ function rejectUnsafeNumber(_key: string, value: unknown): unknown {
 	return value;
 }
 
-// The page sends text/plain, which JSON parsers normally skip. If a parser did consume the body,
-// this rebuilds it. Payloads are strings within the JSON, so their numbers are never rounded.
+// Reads the request body. The dashboard page sends it as text/plain, which JSON body parsers
+// normally skip. If a parser has consumed it anyway, we rebuild it from the parsed value. This is
+// safe for job payloads, which are embedded as strings, so their numbers are never rounded.
 async function* readRequestBody(request: NodeRequest): AsyncIterable<Uint8Array> {
 	if (!request.readableEnded) {
 		yield* request.iterator({ destroyOnReturn: false });
@@ -93,7 +97,7 @@ export function dashboard<Req = Unchecked>(
 			body: () => readRequestBody(request),
 		});
 		request.resume(); // discards the rest of a rejected body
-		if (response.headersSent) return; // for example, by a timeout middleware
+		if (response.headersSent) return; // a timeout middleware may have responded already
 		response.statusCode = status;
 		for (const [name, value] of Object.entries(headers)) response.setHeader(name, value);
 		if (status === 408) response.setHeader('Connection', 'close');

@@ -87,7 +87,7 @@ function executeWithDriver(db: Driver | undefined, text: string, values: SqlValu
 	throw invalidConnectionError(db);
 }
 
-// The value itself is not shown, because it may be a URL with a password.
+// The message omits the invalid argument, because it may be a URL that contains a password.
 function invalidConnectionError(db: unknown): TypeError {
 	const hint =
 		db instanceof Promise

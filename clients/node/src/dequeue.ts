@@ -31,8 +31,9 @@ export class RawPayload {
 	constructor(readonly text: string) {}
 }
 
-// Returns { elapsed, rows }: the milliseconds that the server took to find the first job, and an
-// array of fields per job. Large jobs have a RawPayload. Small ones are faster to parse together.
+// Parses a claim response. In the result, elapsed is how many milliseconds the server took to find
+// the first job, and rows has one array of fields per job. Large payloads are left unparsed, as
+// RawPayload objects. Small ones are parsed right away, because a single pass is faster.
 export function parseClaim(text: string): { elapsed: number; rows: ClaimRow[] } {
 	// Newlines appear only before jobs, and tabs only between their fields.
 	const lines = text.split('\n');

@@ -4,9 +4,9 @@
 // Lengths are measured in words, or with IDs masked, so that an ID's length cannot change the kind.
 
 const MIN_SUMMARY_WORDS = 8; // a first line with fewer words may be just a heading
-const WORDS_AFTER_SHORT_LINE = 5; // words to add; more would tend to include the job's data
+const WORDS_AFTER_SHORT_LINE = 5; // words to append to a short line; more might include job data
 const WORDS_AFTER_LEAD_IN = 20; // words to add after a trailing colon or opening bracket
-const ERROR_KIND_BYTES = 180; // length of the prefix that always counts toward the error kind
+const ERROR_KIND_BYTES = 180; // the error kind is based on at least this many leading bytes
 const MAX_PART_BYTES = 300; // the server reads only the start of an error
 
 const hasWord = (text: string) => /[\p{L}\p{N}]/u.test(text);
@@ -54,7 +54,8 @@ function includesCause(line: string, cause: string): boolean {
 	return index === 0 || Buffer.byteLength(masked) <= ERROR_KIND_BYTES;
 }
 
-// Returns the message on one line, followed by the first root cause that it does not mention.
+// Condenses the message to one line, and appends the first root cause that the line does not
+// already include.
 function summaryLine(message: string, rootCauses: string[]): string {
 	const line = toSingleLine(message);
 	const cause = rootCauses.map(toSingleLine).find((root) => !includesCause(line, root));

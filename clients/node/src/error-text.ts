@@ -7,7 +7,8 @@ import { Discard, RetryIn } from './outcomes';
 import type { MaybeObject } from './types';
 
 const MAX_ERROR_BYTES = 8000; // the server truncates errors at 8,192 bytes
-const MAX_CHAINED_ERRORS = 10; // most errors to show from a cause chain or AggregateError
+// The maximum number of errors to show from a cause chain or an AggregateError.
+const MAX_CHAINED_ERRORS = 10;
 const MAX_VISITED_CAUSES = 1000; // a getter could generate an infinite chain of causes
 const TRUNCATION_MARKER = Buffer.from(' [...] ');
 // Only these properties are included. Others, such as request headers, may contain secrets.

@@ -54,7 +54,8 @@ export function checkTransactionSource(tx: unknown): void {
 	);
 }
 
-// A redriven job also has a jobq_origin header, but there it refers to the job itself.
+// Returns whether this is a dead-letter job, whose jobq_origin header refers to another job in
+// another queue. A redriven job has that header too, but it refers to the job itself.
 function isDeadLetter(run: JobRun): boolean {
 	const origin = run.headers?.jobq_origin as MaybeObject;
 	if (!origin) return false;

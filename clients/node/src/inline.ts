@@ -134,7 +134,8 @@ class InlineRunner implements JobWriter {
 		const { retry, retryIn: delay } = planRetry(definition, run, error, this.#log);
 		const send = (retryIn: SqlValue) =>
 			this.#finish(run, FAIL_SQL, [errorText(error), retryIn, `${retry}`]);
-		await this.#writeUpdates(run); // before the savepoint, so that they survive a rollback
+		// Write the buffered updates before the savepoint, so that they survive a rollback.
+		await this.#writeUpdates(run);
 		await this.queryValue('SAVEPOINT jobq_fail');
 		try {
 			await send(delay);
@@ -170,8 +171,8 @@ export async function runInline(
 	await inline.runReady(queues, stopAt);
 	let due;
 	do {
-		// If a rate limit has freed up since the last claim, it reports no next start time. Claim
-		// again after each lookup, so that we don't miss those jobs.
+		// A rate-limited job may have become ready since the last claim, and NEXT_DUE_SQL would not
+		// report it. Claim again after each lookup, so that we don't miss such jobs.
 		do due = await inline.queryValue(NEXT_DUE_SQL, arrayLiteral(queues), checkedUntil, stopAt);
 		while (await inline.runReady(queues, stopAt));
 		checkedUntil = await inline.queryValue(SET_CLOCK_SQL, due ?? stopAt);

@@ -24,7 +24,7 @@ export interface JobAbortSignal extends AbortSignal {
 	readonly reason: AbortReason | undefined;
 }
 
-/** What `job.step()` resolves to, for a function that returns a `Result`. */
+/** The type that `job.step()` resolves to when the step function returns `Result`. */
 export type StepResult<Result> = Jsonified<Exclude<Awaited<Result>, Outcome>>;
 
 /** A running job, as passed to handlers and middleware. */
@@ -102,8 +102,8 @@ export interface Job {
 	 * Overwrites the job's checkpoint, so that its next run can continue from there.
 	 *
 	 * The promise resolves once the value is stored. In a transactional handler, it commits or
-	 * rolls back with the transaction. Like a new step, a job's first checkpoint restores its
-	 * attempts. Later checkpoints do not.
+	 * rolls back with the transaction. Like a new step, a job's first checkpoint resets its
+	 * attempt count. Later checkpoints do not.
 	 *
 	 * @param value - Any JSON value, such as a page number or cursor.
 	 * @throws If the value is too large or cannot be serialized. The previous checkpoint remains.

@@ -82,7 +82,7 @@ export interface ListJobsOptions {
 	groupKey?: string;
 	/** Only jobs whose payload contains this JSON value, as with PostgreSQL's `@>` operator. */
 	has?: unknown;
-	/** Only jobs with this text in a string or number of the payload, ignoring case. */
+	/** Only jobs whose payload contains this text in any string or number, ignoring case. */
 	hasText?: string;
 	/** Only jobs with this error kind. Requires the state `'dead'`. */
 	errorKind?: string;
@@ -250,7 +250,8 @@ export async function waitJob(
 	if (typeof timeout !== 'number')
 		throw new TypeError('timeout must be a number of milliseconds');
 	const deadline = performance.now() + timeout;
-	// The procedure jobq.wait_job cannot run in a transaction, and would occupy a connection.
+	// We poll instead of calling jobq.wait_job(), because that procedure cannot run in a
+	// transaction and would tie up a connection.
 	for (let delay = 10; ; delay = Math.min(delay * 2, 500)) {
 		const job = await getJob(db, id);
 		if (job === null || job.ended) return job;

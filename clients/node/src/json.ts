@@ -8,15 +8,18 @@ import { randomUUID } from 'crypto';
 // The path and description of a value that would not survive a JSON round trip.
 type LossyValue = [path: string, what: string];
 
-// Repeating \d lets the regex engine skip most characters. With \d{16}, it examines every one.
+// Writing out \d 16 times is faster than \d{16}, because it lets the regex engine skip ahead
+// instead of examining every character.
 const SIXTEEN_DIGITS = new RegExp('\\d'.repeat(16));
-// At least 9e15, just below Number.MAX_SAFE_INTEGER. Timestamps in microseconds also have 16
-// digits, and must not send every claim through the slower path.
+// Matches integers of 9e15 and above, which is just below Number.MAX_SAFE_INTEGER. We can't simply
+// match 16 digits: every claim contains microsecond timestamps of that length, and would take the
+// slow path.
 const LONG_INTEGER = /(?:^|[\s,:[])-?(?:9\d{15}|\d{17})/;
 const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.e+-]*/g;
 const BIGINT_MARKER = `bigint ${randomUUID()} `; // prefix for bigints encoded as strings
 const QUOTED_BIGINT = new RegExp(`"${BIGINT_MARKER}(-?\\d+)"`, 'g');
-// How JSON.stringify() writes a NUL or a lone surrogate. A literal backslash can match, too.
+// Matches the escapes that JSON.stringify() produces for a NUL or a lone surrogate. Strings that
+// contain a literal backslash can cause false positives.
 const NUL_OR_SURROGATE_ESCAPE = /\\u(?:0000|d[89a-f])/;
 
 const hasLongInteger = (text: string) => SIXTEEN_DIGITS.test(text) && LONG_INTEGER.test(text);
@@ -61,7 +64,8 @@ export function stringifyWith(
 	return markLargeFloats(JSON.stringify(value, mark))?.replace(QUOTED_BIGINT, '$1');
 }
 
-// Like JSON.stringify(), returns undefined for a function or for undefined.
+// Serializes a value, with support for bigint. Like JSON.stringify(), it returns undefined if the
+// value is undefined or a function.
 export function stringify(value: Record<string, unknown>): string;
 export function stringify(value: unknown): string | undefined;
 export function stringify(value: unknown): string | undefined {
@@ -142,8 +146,9 @@ function checkCharacters(value: unknown, path: string): void {
 	}
 }
 
-// Returns the JSON text if PostgreSQL can store it. Otherwise throws a TypeError with the field's
-// path, starting at name. The server's error would name no field and abort the transaction.
+// Returns the JSON text if PostgreSQL can store it. Otherwise throws a TypeError that gives the
+// offending field's path, prefixed with name. Leaving this to the server would abort the
+// transaction without identifying the field.
 export function ensureStorable(text: string, name: string): string {
 	if (NUL_OR_SURROGATE_ESCAPE.test(text)) checkCharacters(JSON.parse(text), name);
 	return text;

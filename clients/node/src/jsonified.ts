@@ -2,10 +2,11 @@
 
 type JsonValue = string | number | boolean | null | JsonValue[] | { [key: string]: JsonValue };
 
-// JSON omits these from objects, and writes null for them elsewhere.
+// Types that JSON cannot represent. Object properties of these types are dropped, and anywhere else
+// the value becomes null.
 type Omitted = undefined | void | symbol | ((...args: never) => unknown);
 
-// JSON writes {} for these.
+// Types that JSON.stringify() serializes as an empty object.
 type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
 
 type StoredKey<T, Key extends keyof T> = Key extends symbol

@@ -3,8 +3,8 @@
 import type { WorkerLog } from './log';
 import type { WorkerOptions } from './worker-options';
 
-// The job property that gives inSubprocess() the worker's maxMemory. The symbol is global, because
-// the two can come from different copies of the library.
+// Key for the job property that passes the worker's maxMemory to inSubprocess(). The symbol is
+// global, because the worker and the handler can come from different copies of the library.
 export const MAX_MEMORY = Symbol.for('jobq.maxMemory');
 
 export class WorkerLimits {

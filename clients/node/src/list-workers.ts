@@ -19,11 +19,14 @@ export interface WorkerInfo {
 	queue: string | null;
 	/** What the worker is doing in this queue. */
 	state: WorkerState;
-	/** How many jobs it holds. This includes prefetched jobs, so it can exceed `slots`. */
+	/** The number of claimed jobs. This includes prefetched jobs, so it can exceed `slots`. */
 	jobs: number;
-	/** Its concurrency for this queue. Queues that match one pattern share their slots. */
+	/**
+	 * The worker's concurrency for this queue. Queues that match the same pattern share their
+	 * slots.
+	 */
 	slots: number | null;
-	/** Its concurrency across all queues. */
+	/** The worker's total concurrency across all queues. */
 	totalSlots: number | null;
 	/** The client library and its version. */
 	library: string | null;
@@ -31,9 +34,9 @@ export interface WorkerInfo {
 	version: string | null;
 	/** When the worker started. */
 	startedAt: Date | null;
-	/** When the server last heard from it. */
+	/** When the server last heard from the worker. */
 	lastHeartbeatAt: Date | null;
-	/** When it claimed the oldest job that it still holds. */
+	/** When the worker claimed the oldest job that it still holds. */
 	oldestStartedAt: Date | null;
 }
 

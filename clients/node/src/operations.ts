@@ -68,8 +68,9 @@ function defineAction<Column extends string>(
 	return { columns: Object.keys(columns) as Column[], text: sql(batch) };
 }
 
-// Each round sends the actions in this order. Actions that need the lease come before those that
-// release it. Completions precede the other outcomes, which release the rest of a group lease.
+// The statement for each action, listed in the order in which ResultWriter sends them. Actions that
+// need the lease come before those that release it. Completions come before other outcomes, because
+// those also release the remaining jobs in a group lease.
 export const ACTION_STATEMENTS = {
 	// Buffered log lines and cost updates.
 	update: defineAction(
@@ -94,7 +95,8 @@ export const ACTION_STATEMENTS = {
 			jobq.step(job, token, '${CHECKPOINT_STEP}', value, 'replace')::text AS status
 			FROM ${batch}`,
 	),
-	// Nearly every job needs this one, so it has a cheaper format. See sendBatch().
+	// Completion is by far the most common action, so it uses a more compact format. See
+	// sendBatch().
 	complete: { columns: [], text: 'SELECT jobq._complete_many($1, $2, $3, $4)' },
 	suspend: defineAction(
 		{ name: 'text', timeout: 'interval', runAt: 'timestamptz', anyOf: 'text' },
@@ -137,14 +139,15 @@ export const ACTION_STATEMENTS = {
 				jobq.release_many(jobs, tokens, delay, reason) WITH ORDINALITY r (job_id, status, i)
 			WHERE status <> 'ok'`,
 	),
-	// Releases jobs that have no handler. They all get the last one's delay.
+	// Releases jobs that have no handler. The last operation's delay applies to the whole batch.
 	releaseUnhandled: {
 		columns: ['delay'],
 		text: `SELECT n, status FROM jobq.release_many($1, $2,
 			($3::interval[])[cardinality($3::interval[])], no_handler => true)
 			WITH ORDINALITY r (job_id, status, n) WHERE status <> 'ok'`,
 	},
-	// These two send nothing. See ResultWriter.flush() and ResultWriter.handOver().
+	// These two actions have no SQL statement. See ResultWriter.flush() and
+	// ResultWriter.handOver().
 	flush: null,
 	handOver: null,
 } satisfies { [Name in Action]: BatchStatement<keyof ActionData[Name]> | null };

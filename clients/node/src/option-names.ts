@@ -2,7 +2,8 @@
 
 import { throwInvalid } from './values';
 
-// Names from BullMQ and other queues. The first alternative that the call accepts is suggested.
+// Maps option names from BullMQ and other job queues to their jobq equivalents. If there are
+// several, we suggest the first one that is valid for the call.
 const OPTION_ALIASES = new Map(
 	Object.entries({
 		attempts: ['maxAttempts'],
@@ -36,7 +37,7 @@ const OPTION_ALIASES = new Map(
 
 const queueSettingHint = (name: string) => `Set the queue's "${name}" with createQueue().`;
 
-// BullMQ options whose counterpart belongs to another call.
+// Hints for BullMQ options whose jobq equivalent is configured through a different call.
 const OPTION_HINTS = new Map(
 	Object.entries({
 		autorun: 'A worker starts only when you call run().',

@@ -138,8 +138,8 @@ export class RetryIn extends brandedErrorClass('RetryIn') {
 }
 
 /**
- * Chooses what happens to a job instead of completing it. Handlers, steps and middleware can throw
- * or return it, with the same effect.
+ * An alternative to completing a job. Handlers, steps and middleware can either throw or return an
+ * outcome, with the same effect.
  */
 export type Outcome = Snooze | Discard | RetryIn;
 

@@ -44,7 +44,7 @@ export class PostponedOperations {
 		return this.#leases.size === 0;
 	}
 
-	// Whether any operation of the job's lease is postponed.
+	// Returns whether there are any postponed operations for the job's lease.
 	has(run: JobRun): boolean {
 		return Boolean(this.#leases.get(leaseKey(run))?.operations.length);
 	}

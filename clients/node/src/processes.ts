@@ -31,7 +31,8 @@ import { unserializableValue } from './step-result';
 import type { MaybeObject, Resolvers, Unchecked } from './types';
 import { throwInvalid } from './values';
 
-const KILL_GRACE_MS = 2000; // from abort to SIGKILL; shorter than the worker's ABORT_GRACE_MS
+// How long after an abort we send SIGKILL. This is shorter than the worker's ABORT_GRACE_MS.
+const KILL_GRACE_MS = 2000;
 const IDLE_TIMEOUT_MS = 60000;
 const STARTUP_TIMEOUT_MS = 30000; // time allowed for a child to call serveHandler()
 
@@ -243,10 +244,10 @@ class HandlerProcess {
 		if (this.isReady) {
 			this.#fail(new Error(`the handler process ${exitReason}`));
 		} else if (this.killedDuringStartup && !this.#previousWasKilled) {
-			// A service manager signals every process, and a child only ignores that once it has
-			// called serveHandler(). The job has not started, so snooze it rather than use up an
-			// attempt. If this happens twice in a row, assume that the module is killing itself and
-			// fail the job, so that it doesn't snooze forever.
+			// A service manager may signal all of a service's processes, and a child does not
+			// ignore those signals until it has called serveHandler(). The job has not started, so
+			// snooze it rather than use up an attempt. If this happens twice in a row, assume that
+			// the module is killing itself and fail the job, so that it doesn't snooze forever.
 			this.#fail(new Snooze('1 s', `the handler process received ${signal} during startup`));
 		} else this.#failStartup(exitReason);
 	}
@@ -359,8 +360,8 @@ class ProcessPool {
 				? await use(run)
 				: NOT_STARTED;
 		} finally {
-			// Startup takes longer than a job can wait. Keep one process warm from now on, or
-			// infrequent jobs would never run.
+			// If the process is still starting, startup takes longer than a job can wait. Keep one
+			// process warm from now on, or infrequent jobs would never run.
 			if (!child.isReady && child.alive) this.#minIdle = 1;
 			this.#previousWasKilled = child.killedDuringStartup;
 			if (child.overMemoryLimit) child.retire();

@@ -15,7 +15,10 @@ import { arrayConverter, booleanParam, checkChoice, throwInvalid, textParam } fr
 
 /** The filters and page for {@link queryJobs}. A job must match all filters. */
 export interface JobQuery {
-	/** The queue names. Patterns are not supported. Unknown and unreadable queues have no jobs. */
+	/**
+	 * The queue names. Patterns are not supported. Queues that do not exist or that your role
+	 * cannot read are ignored.
+	 */
 	queues: readonly string[];
 	/** Only jobs in these states. Defaults to all states. An empty list matches no jobs. */
 	states?: readonly JobState[];
@@ -39,7 +42,8 @@ export interface JobQueryResult {
 
 const MAX_LIMIT = 1000;
 
-// Reads payloads only for the requested page. An empty page is one row without a job.
+// Counts all matching jobs, but fetches full rows only for the requested page. If the page is
+// empty, the query still returns one row, with the total and a null job.
 const buildQuery = (direction: 'ASC' | 'DESC') => `WITH matches AS (
 		SELECT job_id, enqueued_at FROM jobq.jobs
 		WHERE queue = ANY ($1::text::text[]) AND state = ANY ($2::text::text[])
@@ -85,7 +89,7 @@ function queryParams(query: JobQuery): string[] {
 }
 
 /**
- * Fetches a page of jobs from several queues and counts all matches, as an admin page needs.
+ * Fetches a page of jobs from several queues and counts all matches, for use in an admin page.
  *
  * The cost is proportional to the number of jobs in those queues, including retained finished jobs,
  * and the call does not work through a router. {@link listJobsPage} has neither limitation.

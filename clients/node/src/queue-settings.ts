@@ -56,8 +56,8 @@ export interface QueueSettings<Duration = number> {
 	 */
 	keepDead: Duration;
 	/**
-	 * The queue that receives a new job whenever a job dies. It must exist, and needs its own
-	 * handler. Defaults to none.
+	 * The queue that receives a new job whenever a job fails permanently. It must exist, and needs
+	 * its own handler. Defaults to none.
 	 */
 	deadLetterQueue: string | null;
 	/**
@@ -122,8 +122,8 @@ export interface QueueSettings<Duration = number> {
 	 */
 	onCrash: 'auto' | 'retry' | 'fail';
 	/**
-	 * What a FIFO group does when a job dies: `'block'` (the default) waits for `unblockGroup`, and
-	 * `'skip'` continues with the next job.
+	 * What a FIFO group does when a job fails permanently: `'block'` (the default) waits for
+	 * `unblockGroup`, and `'skip'` continues with the next job.
 	 */
 	onDead: 'block' | 'skip';
 }

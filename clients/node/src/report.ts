@@ -8,7 +8,7 @@ import type { QueueSlots } from './slots';
 const LIBRARY_VERSION = '1.0.0-rc1';
 const REPORT_INTERVAL_MS = 10000;
 const RESPONSE_TIMEOUT_MS = 5000;
-const FINAL_REPORT_TIMEOUT_MS = 1000; // longest that the final report may delay shutdown
+const FINAL_REPORT_TIMEOUT_MS = 1000; // how long to wait for the final report at shutdown
 
 const REPORT_WORKER_SQL = `SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::text::int[],
 	$4::text, $5::text, $6::text::interval, $7::text::boolean)`;

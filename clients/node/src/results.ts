@@ -49,7 +49,8 @@ const MAX_LAG_MS = 1000; // stop claiming while an operation has been waiting lo
 // Stop claiming while more outcomes than this are unsent, including postponed ones.
 const MAX_UNSENT_OPERATIONS = 10000;
 const MAX_TRANSIENT_FAILURES = 5; // per operation; outcomes are retried without limit
-// Progress updates wait only briefly, because the handler's transaction may be finishing the job.
+// Progress updates use a short lock timeout, because the handler's transaction may have locked the
+// job in order to finish it.
 const PROGRESS_LOCK_TIMEOUT_MS = 100;
 // Staggers the redelivery of jobs that have no handler, so that they don't swamp the worker.
 const UNHANDLED_SPACING_MS = 1;
@@ -78,7 +79,7 @@ export class ResultWriter implements JobWriter {
 	#queuedAt = Infinity; // when the oldest pending operation was added
 	#roundQueuedAt = Infinity; // like #queuedAt, for the round in flight
 	#unsentCount = 0; // outcomes that the server has not acknowledged
-	#dueLeases: PostponedLease[] = []; // postponed leases that are due for a retry
+	#dueLeases: PostponedLease[] = []; // leases whose postponed operations are due for a retry
 	#postponed = new PostponedOperations((lease) => {
 		this.#dueLeases.push(lease);
 		this.#wake();
@@ -86,7 +87,8 @@ export class ResultWriter implements JobWriter {
 	#updates;
 	#sending = false;
 	#closed = false;
-	#unhandledRetryAt = 0; // when the most recently released unhandled job is due again
+	// When the job that we last released for lack of a handler becomes ready again.
+	#unhandledRetryAt = 0;
 
 	constructor(connection: Connection, log: WorkerLog, listener: ResultsListener) {
 		this.#connection = connection;
@@ -95,7 +97,8 @@ export class ResultWriter implements JobWriter {
 		this.#updates = new UpdateScheduler(log, () => this.#wake());
 	}
 
-	// Whether the worker must stop claiming. Every unrecorded job would run again after a crash.
+	// Whether writes have fallen so far behind that the worker must stop claiming. This limits how
+	// many finished jobs would run again after a crash.
 	get isBehind() {
 		const oldest = Math.min(this.#queuedAt, this.#roundQueuedAt);
 		return performance.now() - oldest > MAX_LAG_MS || this.#unsentCount > MAX_UNSENT_OPERATIONS;

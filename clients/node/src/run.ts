@@ -24,7 +24,7 @@ export class JobRun {
 	readonly priority: number;
 	readonly enqueuedAt: number; // microseconds since the Unix epoch
 	stepError: Error | null = null; // set if a step ran, but its result can never be stored
-	queue!: QueueSlots; // set by Claimer; its name may be a pattern
+	queue!: QueueSlots; // set by Claimer; may represent a queue pattern such as "mail*"
 	leaseExpiresAt: number; // local estimate, in performance.now() time
 	startedAt = 0;
 	nextInGroup: JobRun | null = null; // the next job in the same group lease
@@ -43,7 +43,9 @@ export class JobRun {
 	// would block.
 	finishingInTx = false;
 	updates: UpdateBuffer | null = null; // created on first use
-	blockedJobId: string | null = null; // the group's next job, held back after this one timed out
+	// If this job times out but its handler keeps running, this is the ID of the job from the same
+	// group that is held back in the meantime.
+	blockedJobId: string | null = null;
 	chunk: JobChunk | null = null;
 	controller: AbortController | null = null;
 	timeoutTimer?: NodeJS.Timeout;
@@ -59,8 +61,8 @@ export class JobRun {
 		this.maxAttempts = row[5];
 		this.leaseDuration = row[6];
 		this.deadline = claimedAt + (row[7] ?? Infinity);
-		// All jobs in a group lease share one deadline. A job that started after groupStartDeadline
-		// would have lost too much of its timeout.
+		// All jobs in a group lease share one deadline, so a late start would cut a job's timeout
+		// short. Later jobs in the lease may therefore start only until groupStartDeadline.
 		this.groupStartDeadline = row[7] ? claimedAt + Math.min(row[7] / 10, 1000) : Infinity;
 		this.queueName = row[8];
 		this.groupKey = row[9];

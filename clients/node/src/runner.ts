@@ -35,7 +35,8 @@ export class JobRunner {
 	unhandledNames = new Set<string>(); // names of jobs for which this worker has no handler
 	lostLeases = 0;
 	stopping = false;
-	startTimeoutFraction = 0.1; // fraction of a job's timeout to wait for a child process
+	// How long a job may wait for a child process to start, as a fraction of the job's timeout.
+	startTimeoutFraction = 0.1;
 	maxMemory?: number; // in bytes, for each child process
 	claimer!: Claimer; // set by connect()
 	results!: ResultWriter;
@@ -97,9 +98,10 @@ export class JobRunner {
 		}
 	}
 
-	// Releases jobs that would overlap with a timed-out handler that is still running, until that
-	// handler counts as stuck. This applies to the job's own retry and to one job from its group,
-	// which is enough to hold up a FIFO group without blocking a parallel group.
+	// Keeps newly claimed jobs from overlapping with a handler that has timed out but is still
+	// running, until that handler is considered stuck. If runs includes a retry of the timed-out
+	// job, we release it with a delay. We also hold back one job from the same group, which is
+	// enough to stall a FIFO group but lets a parallel group continue.
 	#deferBehindTimedOut(runs: JobRun[], now: number): void {
 		for (const timedOut of this.running) {
 			// Allow a margin, because the server may notice the timeout before we do.

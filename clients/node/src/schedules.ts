@@ -25,7 +25,7 @@ export interface ScheduleInfo {
 	paused: boolean;
 	/** The policy for runs missed during downtime: `'skip'`, `'last'` or `'all'`. */
 	missed: 'skip' | 'last' | 'all';
-	/** The policy while the previous job is unfinished: `'allow'` or `'skip'`. */
+	/** What happens if a run is due before the previous job has finished: `'allow'` or `'skip'`. */
 	overlap: 'allow' | 'skip';
 	/** The job name, which selects the handler. */
 	jobName: string | null;
@@ -116,8 +116,9 @@ export async function unschedule(db: Connection, name: string): Promise<boolean>
 	return (await queryValue(db, sql, [textParam(name, 'name')])) === 'true';
 }
 
-// Saves a schedule that is named after its job, but throws instead of moving it from another queue.
-// save(onConflict) calls jobq.schedule(), and returns the next run time.
+// Saves a schedule under its default name, which is the job name. Throws if another queue already
+// has a schedule with that name. save(onConflict) calls jobq.schedule(), and returns the next run
+// time.
 export async function scheduleInSameQueue(
 	db: Connection,
 	{ name, queue }: { name: string; queue: string },

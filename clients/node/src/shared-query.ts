@@ -1,4 +1,4 @@
-// Polls for follow() and subscribe(), combining all readers of a pool into shared queries.
+// Polls the database for follow() and subscribe(). Callers that use the same pool share queries.
 
 import { setTimeout as sleep } from 'timers/promises';
 import { queryRows, arrayLiteral, sqlstate, type Connection } from './database';

@@ -105,8 +105,11 @@ export class QueueSlots {
 	}
 
 	// How many jobs to claim per group lease: as many as one slot can run within the prefetch
-	// window. We use the run time rather than the throughput, because a group waits for a commit
-	// after each lease. Small leases would keep the throughput low, and so never grow.
+	// window.
+	//
+	// The estimate is based on run time rather than measured throughput. A group has to wait for a
+	// commit after each lease, so small batches would lower the throughput, which in turn would
+	// keep the batches small.
 	get groupBatchSize() {
 		const prefetchable = Math.min(
 			PREFETCH_WINDOW_MS / (this.#meanRunTime ?? Infinity),

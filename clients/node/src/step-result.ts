@@ -5,7 +5,8 @@ import { sqlstate } from './database';
 import * as json from './json';
 import type { JobRun } from './run';
 
-// Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
+// Errors that a retry cannot fix: invalid data, an exceeded PostgreSQL limit, too many steps, or an
+// oversized result.
 const PERMANENT_SQLSTATES = /^(22|54|JQ003|JQ004)/;
 
 export function serializeStepResult(result: unknown): string {
@@ -24,7 +25,7 @@ export function unserializableValue(error: unknown): object {
 	};
 }
 
-// The error stays on the run, so it decides the job's outcome even if the handler catches it.
+// Saves the error in run.stepError, so that the job fails even if the handler catches the error.
 function recordStepError(run: Pick<JobRun, 'stepError'>, name: string, cause: unknown): Error {
 	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
 	return (run.stepError ??= new Error(`${text}: ${(cause as Error)?.message}`, { cause }));

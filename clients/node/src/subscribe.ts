@@ -59,8 +59,8 @@ export interface Event {
 	/** The error of a `'failed'`, `'retrying'` or `'dead'` event, truncated to 192 bytes. */
 	error: string | null;
 	/**
-	 * For `'lost'`, the most events that may be missing, if known. For `'dead_alert'`, the number
-	 * of dead jobs.
+	 * For a `'lost'` event, an upper bound on the number of missed events, if known. For a
+	 * `'dead_alert'` event, the number of dead jobs.
 	 */
 	count: number | null;
 	/** How long the attempt ran, in milliseconds. */
@@ -92,7 +92,7 @@ type EventTuple = [row: EventRow, jobId: SqlValue, delay: number | null, duratio
 type EventFilter = readonly EventName[] | undefined;
 
 const MAX_EVENTS = 100000; // row limit for one jobq.events() call
-// The events that the setting 'all' enables.
+// The events that a queue publishes when its events setting includes 'all'.
 const QUEUE_EVENTS: string[] = [
 	'waiting',
 	'active',
@@ -127,7 +127,8 @@ const READ_EVENTS_SQL = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::t
 	FROM ${UNNEST_REQUESTS_SQL}
 	ORDER BY f.n`;
 
-// Throws unless the queue publishes all requested events. Without a filter, any event will do.
+// Throws unless the queue publishes all requested events. If there is no filter, the queue must
+// publish at least one kind of event.
 function checkEventsEnabled(
 	queue: string,
 	eventFilter: EventFilter,

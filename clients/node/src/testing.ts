@@ -120,7 +120,7 @@ async function runInWorker(
 ): Promise<unknown[]> {
 	const errors: unknown[] = [];
 	const warn = (fields: LogFields) => 'err' in fields && errors.push(fields.err);
-	// Exceptions that runAll() does not throw, such as a backoff function's, are printed.
+	// Print the errors that runAll() won't rethrow, such as those from a backoff function.
 	const error = (fields: LogFields, message: string) =>
 		'err' in fields && new WorkerLog().write('error', message, fields);
 	const logger = { info() {}, warn, error };

@@ -62,10 +62,12 @@ function connect(pool: Pool, onError: (error: Error) => void): Promise<PoolClien
 	});
 }
 
-// Completes a job that has no result and commits, in a single round trip on a pg client.
+// Completes a job and commits the transaction in a single round trip on a pg client. This is only
+// used for jobs without a result.
 //
-// Only an error can prevent the COMMIT, so instead of using TX_GUARD_SQL, we pass an invalid token
-// if the guard conditions don't hold.
+// Both statements are sent together, so the only way to stop the COMMIT is to raise an error.
+// Instead of filtering with TX_GUARD_SQL, we therefore pass an invalid token if its conditions
+// don't hold.
 async function completeAndCommit(client: PoolClient, { id, token }: JobRun): Promise<void> {
 	const [atRouter, ended] = ['jobq: connected to a router', 'jobq: transaction already ended'];
 	const guardedToken = `CASE WHEN ${IS_ROUTER_SQL} THEN '${atRouter}'
@@ -179,8 +181,9 @@ class JobTransaction implements JobWriter {
 		this.#isSuspended = true;
 	}
 
-	// Throws if the transaction must roll back. Otherwise returns 'completed', 'suspended' or, if
-	// canDefer is set, possibly 'deferred', which leaves the completion to completeAndCommit().
+	// Runs the handler, and throws if the transaction must roll back. Normally returns 'completed'
+	// or 'suspended'. If canDefer is set, it may return 'deferred' instead, in which case the
+	// caller must complete the job with completeAndCommit().
 	async runHandler(
 		run: JobRun,
 		handler: TransactionHandler,
@@ -193,8 +196,8 @@ class JobTransaction implements JobWriter {
 			await this.#lockJob(run, { isLast: true });
 			run.finishingInTx = true;
 			const result = this.#results.encodeResult(run, value);
-			// completeAndCommit() can't bind parameters, and an inlined result would show up in
-			// logs and traces.
+			// Only defer the completion if there is no result. completeAndCommit() can't bind
+			// parameters, and a result embedded in the SQL text would show up in logs and traces.
 			const isDeferred = canDefer && result === null;
 			if (isDeferred) this.#checkOpen(run);
 			else await this.#guardedQuery(run, COMPLETE_SQL, [run.id, run.token, result]);
@@ -203,7 +206,8 @@ class JobTransaction implements JobWriter {
 		} catch (error) {
 			this.#open = false;
 			await nextTurn(); // give the driver time to react to a lost connection
-			// Never settle once abandoned, or the driver would send a stray ROLLBACK.
+			// If the driver has already ended the transaction, return a promise that never settles.
+			// Otherwise, the driver would send a stray ROLLBACK.
 			if (this.#abandoned) return new Promise(() => {});
 			if (await this.#hasEnded()) throw new Discard(TX_ENDED_MESSAGE);
 			if (this.#isSuspended && error instanceof LeaseEnded) return 'suspended';

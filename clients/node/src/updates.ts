@@ -159,7 +159,8 @@ export class UpdateScheduler {
 		return operations;
 	}
 
-	// If a periodic flush is due, returns its operations. Skips postponed jobs.
+	// If a periodic flush is due, returns the operations to send. Skips jobs whose earlier writes
+	// are still waiting to be retried.
 	takeDue(isPostponed: (run: JobRun) => boolean): Operation[] {
 		if (!this.isDue) return [];
 		this.isDue = false;

@@ -7,8 +7,9 @@ import { arrayLiteral } from './database';
 
 const YEAR_MS = 365 * 24 * 60 * 60 * 1000;
 
-// Detects Date.now() + delay, which BullMQ's moveToDelayed() takes. As a duration, it would be over
-// 50 years. The first condition allows for a test's fake clock.
+// Detects a timestamp that was passed instead of a duration. This is an easy mistake, because
+// BullMQ's moveToDelayed() takes Date.now() + delay. The 50-year minimum avoids false positives
+// when a test fakes the clock.
 const looksLikeTimestamp = (ms: number) => ms > 50 * YEAR_MS && Math.abs(ms - Date.now()) < YEAR_MS;
 
 // instanceof is not enough: under some test runners, Node.js's own errors come from another realm.

@@ -122,7 +122,8 @@ const WORKER_OPTIONS = [
 // Validates the arguments of new Worker(). Queues, limits, middleware and the logger are validated
 // by their own modules.
 export function checkWorkerArguments(database: Database, options: WorkerOptions): void {
-	// pg would resolve a bare word, such as a BullMQ-style queue name, against a placeholder host.
+	// Reject a plain name, such as the queue name that BullMQ's Worker takes here. pg would parse
+	// it as a relative URL and try to connect to a placeholder host.
 	const isBareName = typeof database === 'string' && /^[^:/]+$/.test(database);
 	if (isBareName || typeof options !== 'object') {
 		throw new TypeError(

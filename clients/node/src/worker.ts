@@ -64,10 +64,16 @@ const FIND_EXTENSION_SQL = `SELECT extname FROM pg_extension
 
 const defaultWorkerName = () => `${os.hostname()}-${process.pid}-${randomBytes(2).toString('hex')}`;
 
-/** Like NoInfer<T>, which needs TypeScript 5.4. A handler must not widen the declared result. */
+/**
+ * Equivalent to NoInfer<T>, which requires TypeScript 5.4. It keeps a handler's return type from
+ * widening the result type declared in the job definition.
+ */
 type Declared<T> = [T][T extends unknown ? 0 : never];
 
-/** A result or error for each job of a chunk. Optional unless the definition requires a result. */
+/**
+ * A bulk handler's return type, with one result or error per job. The handler may return nothing
+ * unless the job definition requires a result.
+ */
 type ChunkResults<Result> =
 	(Result | Error)[] | Outcome | (undefined extends Result ? void : never);
 

@@ -201,7 +201,7 @@ def test_php_fatal_error_fails_job(queue, php, tmp_path):
 def test_php_writes_exactly_once_and_in_order_despite_crashes(db, queue, php):
     @contextlib.contextmanager
     def held_at(lock):
-        """Enters once a request is blocked on the advisory lock, and releases the lock on exit."""
+        """Waits until a request blocks on the advisory lock, runs the body, then unlocks."""
         waiting = (
             "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = %s AND NOT granted"
         )
@@ -225,7 +225,8 @@ def test_php_writes_exactly_once_and_in_order_despite_crashes(db, queue, php):
     with held_at(2):
         server.kill_group()
     until(worker.complaint)
-    time.sleep(10)  # Long enough for a job to use up all its attempts, if they counted.
+    # If the outage counted against attempts, this would be long enough to use them all up.
+    time.sleep(10)
     server = php(port=server.port)
 
     # Kill the worker again, but this time block its requests until a lease has expired.
