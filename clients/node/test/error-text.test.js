@@ -22,7 +22,7 @@ test("a fetch error's summary includes its cause, even from a child process", as
 	assert.equal(firstLine(deserializeError(serializeError(error))), expected);
 });
 
-test('the root cause is found in aggregates, cycles and plain objects', () => {
+test('error summaries handle AggregateError, circular causes and plain-object causes', () => {
 	const all = new AggregateError([new Error('a', { cause: 'no route' }), new Error('b')]);
 	assert.equal(firstLine(all), 'AggregateError; caused by no route');
 	const cycle = new Error('outer');

@@ -31,7 +31,7 @@ test('a subscriber gets a "lost" event if it falls behind before its first read'
 	assert.equal((await events.next()).value.event, 'lost');
 });
 
-test('dropping a queue fails only its own subscription', async (t) => {
+test('dropping a queue fails its subscription without affecting other queues', async (t) => {
 	const name = await queue(t, "events => '{all}'");
 	await sql("SELECT jobq.create_queue('dropped', events => '{all}')");
 	const subscriptions = await Promise.all([name, name, 'dropped'].map((q) => subscribe(db, q)));

@@ -19,7 +19,7 @@ test('createQueue accepts the settings that getQueue returns', async () => {
 	}
 });
 
-test('an empty or null filter never retries or purges all jobs', async (t) => {
+test('retryDeadJobs() and purgeQueue() treat [] as no jobs and reject null filters', async (t) => {
 	const name = await queue(t, 'max_attempts => 1');
 	await sql("SELECT jobq.enqueue_many($1, '[1, 2]')", [name]);
 	await sql("SELECT jobq.fail(job_id, token, 'broken') FROM jobq.dequeue($1)", [name]);

@@ -86,7 +86,7 @@ test('perform() rejects invalid options and invalid suspend() or log() arguments
 	}
 });
 
-test('concurrent waits, or a group cool-down without a group key, fail the job', async (t) => {
+test('a job fails on concurrent waits or on a group cool-down with no group key', async (t) => {
 	const job = defineJob('job', { queue: await queue(t), maxAttempts: 1 });
 	const worker = new Worker(url, { queues: { [job.queue]: 2 }, maxJobs: 2, logger: quiet });
 	worker.handle(job, (race, own) => {
@@ -163,7 +163,7 @@ test('middleware can return an outcome instead of throwing it', async (t) => {
 	assert.deepEqual([state, attempt], ['delayed', 0]);
 });
 
-test('only one of several concurrent schedule() calls can use the same default name', async (t) => {
+test('when schedule() calls race for the same default name, only one succeeds', async (t) => {
 	const queues = [await queue(t), await queue(t), await queue(t)];
 	const results = await Promise.allSettled(
 		queues.map((name) => defineJob('digest', { queue: name }).schedule(db, '@yearly', {})),

@@ -72,7 +72,7 @@ test('the packed library works from the CLI and in an ES module bundle', async (
 	await verify();
 });
 
-test('the CLI loads middleware and bulk handlers, and fits concurrency to the pool', async (t) => {
+test('the CLI loads middleware and bulk handlers, and sets concurrency by pool size', async (t) => {
 	const dir = await install(t);
 	const name = await queue(t);
 	await sql("SELECT jobq.enqueue($1, '1', name => 'slots')", [name]);

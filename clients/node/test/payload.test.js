@@ -120,7 +120,7 @@ test('a job runs the handler registered for its own worker and queue', async (t)
 	await verify();
 });
 
-test('NUL characters and lone surrogates are rejected client-side, naming the field', async () => {
+test('a NUL or lone surrogate causes a client-side error that names the field', async () => {
 	const unused = { query: () => assert.fail('the call reached the database') };
 	const job = jobq.defineJob('any', { queue: 'any' });
 	for (const text of ['a\0', '\\\0', '😀'[0], '😀'[1]]) {

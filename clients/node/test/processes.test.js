@@ -75,7 +75,7 @@ test('a subprocess handler can use the job API, and its crashes are isolated', a
 	await verify();
 });
 
-test('backoff() sees subprocess error properties and applies to crashes', async (t) => {
+test('backoff() receives subprocess error properties and is also called on a crash', async (t) => {
 	const file = program(
 		t,
 		`jobq.serveHandler((crashes) => {
@@ -216,7 +216,7 @@ test('a subprocess that was slow to start is kept beyond the idle timeout', asyn
 	assert.equal(await handler(undefined, job), first);
 });
 
-test('a subprocess startup error is reported to the next job if no job was waiting', async (t) => {
+test('if a subprocess fails to start with no job waiting, the next job reports it', async (t) => {
 	const { file, read, go } = slowProgram(t, 'process.exit(3)');
 	const handler = inSubprocess(file);
 	const job = { signal: new AbortController().signal };

@@ -66,7 +66,7 @@ for (const kind of ['pool', ...Object.keys(drivers)]) {
 	});
 }
 
-test('a transaction that the handler starts after a commit is rolled back', async (t) => {
+test('if a handler runs COMMIT and then BEGIN, its later writes are rolled back', async (t) => {
 	const { ends } = await start(t, 'pool', async (me, tx, write) => {
 		await write(1);
 		await tx.query('COMMIT; BEGIN');
@@ -140,7 +140,7 @@ for (const kind of ['postgres.js', 'drizzle on postgres.js']) {
 	});
 }
 
-test('a step that outlives its transaction is not stored', async (t) => {
+test('job.step() is rejected after its transaction has ended', async (t) => {
 	let first;
 	const { ends } = await start(t, 'pool', async (me, tx) => {
 		if (first) return assert.rejects(first.step('late', () => 1));

@@ -237,7 +237,7 @@ test('a progress update after the job commits is not treated as a lost lease', a
 	assert.equal(run.abortReason, null);
 });
 
-test('throttled progress is flushed when its own job finishes, not when others do', async (t) => {
+test('finishing a job flushes throttled progress for that job only', async (t) => {
 	const calls = [];
 	const query = async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [[null]];
 	const results = new ResultWriter({ query }, { job: assert.fail }, { onRecorded() {} });
@@ -495,7 +495,7 @@ test("a closed pool stops the worker without using up the job's attempt", async 
 	assert.match((await getJob({ query: sql }, id)).state, /ready|delayed/);
 });
 
-test('a job waiting for a connection keeps its attempt if the pool is closed', async (t) => {
+test('closing the pool while a job waits for a connection does not use an attempt', async (t) => {
 	const job = defineJob('one', { queue: await queue(t) });
 	const id = await job.enqueue({ query: sql }, 1, { maxAttempts: 1 });
 	const tx = new Pool({ connectionString: url, max: 1 });
