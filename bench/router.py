@@ -82,7 +82,7 @@ def create_router(router):
     """Creates a router and its shards, spreading QUEUE's shards round-robin across the servers."""
     run(PORTS[0], "CREATE DATABASE " + router)
     run(PORTS[0], "CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE", router)
-    first = run(PORTS[0], "SELECT jobq_router.of_queue('%s')" % QUEUE, router)[0][0]
+    first = run(PORTS[0], "SELECT jobq_router.queue_shard('%s')" % QUEUE, router)[0][0]
     addresses = []
     for p in range(SHARDS):
         port = PORTS[SETUPS[router][(p - first) % SHARDS % len(SETUPS[router])]]

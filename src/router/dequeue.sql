@@ -4,26 +4,26 @@
 -- trims the heap whenever 128 kB are free, but freeing a large block raises that threshold to twice
 -- the block's size (see M_MMAP_THRESHOLD in mallopt(3)), so we allocate such a block here. The
 -- function is IMMUTABLE so that it runs only when its caller is planned.
-CREATE FUNCTION jobq_router.keep_spare_memory() RETURNS int
+CREATE FUNCTION jobq_router.raise_trim_threshold() RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN octet_length(repeat(repeat(' ', 1024), 512));
 
 -- Filter out the shards that failed in the last 5 seconds. If all of them did, return them all.
-CREATE FUNCTION jobq_router.reachable(places int[]) RETURNS int[]
+CREATE FUNCTION jobq_router.reachable_shards(shard_ids int[]) RETURNS int[]
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	failed jsonb := nullif(current_setting('jobq_router.failed', true), '');
-	up int[];
+	failed_at jsonb := nullif(current_setting('jobq_router.failed_shards', true), '');
+	reachable int[];
 BEGIN
-	IF failed IS NULL THEN
-		RETURN places;
+	IF failed_at IS NULL THEN
+		RETURN shard_ids;
 	END IF;
-	up := ARRAY(
-		SELECT p FROM unnest(places) p
-		WHERE coalesce((failed ->> p::text)::float8, 0)
+	reachable := ARRAY(
+		SELECT shard FROM unnest(shard_ids) shard
+		WHERE coalesce((failed_at ->> shard::text)::float8, 0)
 			< extract(epoch FROM clock_timestamp()) - 5);
-	RETURN CASE WHEN up = '{}' THEN places ELSE up END;
+	RETURN CASE WHEN reachable = '{}' THEN shard_ids ELSE reachable END;
 END
 $$;
 
@@ -34,28 +34,29 @@ CREATE FUNCTION jobq_router.shard_order(queues text[], preferred int, shards int
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	places int[] := '{}';
+	shard_ids int[] := '{}';
 	queue text;
-	own int[];
-	first int;
-	p int;
+	queue_shards int[];
+	start_pos int;
+	shard int;
 BEGIN
 	FOREACH queue IN ARRAY coalesce(queues, '{}') LOOP
-		own := jobq_router.place(queue, shards);
-		first := coalesce(array_position(own, preferred), 1 + floor(random() * cardinality(own)));
-		FOREACH p IN ARRAY own[first:] || own[:first - 1] LOOP
-			IF p <> ALL (places) THEN
-				places := places || p;
+		queue_shards := jobq_router.place(queue, shards);
+		start_pos := coalesce(array_position(queue_shards, preferred),
+			1 + floor(random() * cardinality(queue_shards)));
+		FOREACH shard IN ARRAY queue_shards[start_pos:] || queue_shards[:start_pos - 1] LOOP
+			IF shard <> ALL (shard_ids) THEN
+				shard_ids := shard_ids || shard;
 			END IF;
 		END LOOP;
 	END LOOP;
-	RETURN places;
+	RETURN shard_ids;
 END
 $$;
 
--- Return the array positions of the queues that are stored on shard "at". NULL elements are always
+-- Return the array positions of the queues that are stored on this shard. NULL elements are always
 -- included, so that the shard reports the error.
-CREATE FUNCTION jobq_router.queues_on(at int, queues text[], shards int) RETURNS int[]
+CREATE FUNCTION jobq_router.queues_on_shard(shard int, queues text[], shards int) RETURNS int[]
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -65,7 +66,7 @@ DECLARE
 BEGIN
 	FOREACH queue IN ARRAY queues LOOP
 		i := i + 1;
-		IF queue IS NULL OR at = ANY (jobq_router.place(queue, shards)) THEN
+		IF queue IS NULL OR shard = ANY (jobq_router.place(queue, shards)) THEN
 			positions := positions || i;
 		END IF;
 	END LOOP;

@@ -10,7 +10,7 @@ SET LOCAL search_path TO pg_catalog, pg_temp;
 
 DO $$
 DECLARE
-	began timestamptz := clock_timestamp();
+	started_at timestamptz := clock_timestamp();
 	writer name;
 BEGIN
 	IF '@extschema@' = 'public' THEN
@@ -37,11 +37,11 @@ BEGIN
 		SELECT rolname INTO writer FROM pg_roles WHERE NOT rolsuper AND rolname IN (
 			SELECT usename FROM pg_stat_activity
 			WHERE datname = current_database() AND pid <> pg_backend_pid()
-				AND backend_xid IS NOT NULL AND xact_start < began
+				AND backend_xid IS NOT NULL AND xact_start < started_at
 			UNION ALL
 			SELECT owner FROM pg_prepared_xacts WHERE database = current_database());
 		EXIT WHEN NOT FOUND;
-		IF clock_timestamp() > began + '5 s' THEN
+		IF clock_timestamp() > started_at + '5 s' THEN
 			RAISE EXCEPTION 'cannot install jobq_router while role "%" has an open transaction',
 				writer USING ERRCODE = 'object_in_use', HINT = 'Try again after that transaction '
 					'commits or rolls back.';
@@ -66,8 +66,8 @@ DECLARE
 	bootstrap CONSTANT oid := 10;
 	router oid := (pg_get_object_address('extension', '{jobq_router}', '{}')).objid;
 	schemas oid[];
-	owners text;
-	wrong record;
+	owners_query text;
+	misowned record;
 BEGIN
 	-- Also protect the "plproxy" schema: if the foreign server doesn't exist, PL/Proxy calls
 	-- functions in that schema to get its connection strings.
@@ -109,7 +109,7 @@ BEGIN
 	SELECT string_agg(format('SELECT %s::oid, oid, %I FROM unnest(%L::oid[]) oid '
 			'LEFT JOIN %s USING (oid)', o.classid, a.attname, o.ids, o.classid::regclass),
 			' UNION ALL ')
-		INTO owners
+		INTO owners_query
 	FROM (SELECT classid, array_agg(DISTINCT objid) AS ids FROM object
 			-- Extensions must be checked too, because installing a trusted extension requires no
 			-- privilege on the schema. There is no ALTER EXTENSION OWNER TO, so accept any
@@ -122,30 +122,30 @@ BEGIN
 		LATERAL (SELECT a.attname FROM pg_attribute a
 			WHERE a.attrelid = o.classid AND a.attname LIKE '%owner' LIMIT 1) a;
 
-	WHILE owners IS NOT NULL LOOP
+	WHILE owners_query IS NOT NULL LOOP
 		-- Sort subsidiary objects such as array types last, since they change owner automatically
 		-- along with their parent object.
 		EXECUTE format($query$
-			SELECT i.type, i.identity, pg_has_role(o.owner, $1, 'USAGE') AS of_superuser
+			SELECT i.type, i.identity, pg_has_role(o.owner, $1, 'USAGE') AS owner_is_superuser
 			FROM (%s) o (classid, objid, owner), pg_identify_object(o.classid, o.objid, 0) i
 			WHERE o.owner IS DISTINCT FROM $1
 			ORDER BY (SELECT count(*) FROM pg_depend d
 				WHERE d.classid = o.classid AND d.objid = o.objid AND d.deptype IN ('i', 'a'))
-			LIMIT 1$query$, owners) INTO wrong USING bootstrap;
-		EXIT WHEN wrong IS NULL;
-		IF wrong.of_superuser IS NOT TRUE THEN
-			RAISE EXCEPTION '% % must be owned by a superuser', wrong.type, wrong.identity
+			LIMIT 1$query$, owners_query) INTO misowned USING bootstrap;
+		EXIT WHEN misowned IS NULL;
+		IF misowned.owner_is_superuser IS NOT TRUE THEN
+			RAISE EXCEPTION '% % must be owned by a superuser', misowned.type, misowned.identity
 				USING ERRCODE = 'insufficient_privilege',
 				DETAIL = 'The object''s owner could impersonate any role that uses jobq_router.',
 				HINT = 'Use grant_queue() to give roles access, and keep their objects in other '
 					'schemas.';
 		END IF;
 		EXECUTE format('ALTER %s %s OWNER TO %s',
-			replace(replace(wrong.type, 'statistics object', 'statistics'), '-', ' '),
-			wrong.identity, bootstrap::regrole);
+			replace(replace(misowned.type, 'statistics object', 'statistics'), '-', ' '),
+			misowned.identity, bootstrap::regrole);
 		-- This notice is suppressed while an extension script is running.
 		RAISE NOTICE 'changed owner of % % to %, which owns all router objects',
-			wrong.type, wrong.identity, bootstrap::regrole;
+			misowned.type, misowned.identity, bootstrap::regrole;
 	END LOOP;
 END
 $$;

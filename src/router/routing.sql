@@ -16,12 +16,12 @@
 -- All functions run with the caller's privileges. Those that resolve names at run time set their
 -- own search_path, so that another role cannot shadow a built-in function.
 
-CREATE FUNCTION jobq_router.of_id(id bigint) RETURNS int
+CREATE FUNCTION jobq_router.job_shard(id bigint) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN coalesce(id >> 45, 0) & 255;
 
 -- Return the number of shards that a queue spans.
-CREATE FUNCTION jobq_router.spread(queue text) RETURNS int
+CREATE FUNCTION jobq_router.queue_span(queue text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN coalesce(substring(split_part(queue, '.', 1), '/([1-9]\d?\d?)$')::int, 1);
 
@@ -30,17 +30,17 @@ CREATE FUNCTION jobq_router.hash(key text) RETURNS int
 	RETURN coalesce(hashtextextended(key, 0) & 65535, 0);
 
 -- Return a queue's first shard.
-CREATE FUNCTION jobq_router.of_queue(queue text) RETURNS int
+CREATE FUNCTION jobq_router.queue_shard(queue text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN jobq_router.hash(split_part(queue, '.', 1));
 
 -- Return the shard for a group key or unique key. The offset from the queue's first shard depends
 -- only on the key, so queues that span the same shards put a given group on the same shard.
-CREATE FUNCTION jobq_router.of_key(queue text, key text) RETURNS int
+CREATE FUNCTION jobq_router.key_shard(queue text, key text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN jobq_router.of_queue(queue) + jobq_router.hash(key) % jobq_router.spread(queue);
+	RETURN jobq_router.queue_shard(queue) + jobq_router.hash(key) % jobq_router.queue_span(queue);
 
-CREATE FUNCTION jobq_router.shards() RETURNS int
+CREATE FUNCTION jobq_router.shard_count() RETURNS int
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -51,13 +51,14 @@ $$;
 
 -- Return all of a queue's shards, starting with the first. Raises 22023 if the queue's name calls
 -- for more shards than are configured.
-CREATE FUNCTION jobq_router.place(queue text, shards int DEFAULT jobq_router.shards()) RETURNS int[]
+CREATE FUNCTION jobq_router.place(queue text, shards int DEFAULT jobq_router.shard_count())
+	RETURNS int[]
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	n int := jobq_router.spread(queue);
-	first int := jobq_router.of_queue(queue);
-	places int[];
+	n int := jobq_router.queue_span(queue);
+	first_shard int := jobq_router.queue_shard(queue);
+	shard_ids int[];
 BEGIN
 	IF right(queue, 1) = '*' THEN
 		n := shards; -- a dequeue_any() pattern can match queues on any shard
@@ -67,26 +68,26 @@ BEGIN
 				'shards is %s.', shards);
 	END IF;
 	FOR i IN 1 .. n LOOP
-		places[i] := (first + i - 1) % shards;
+		shard_ids[i] := (first_shard + i - 1) % shards;
 	END LOOP;
-	RETURN places;
+	RETURN shard_ids;
 END
 $$;
 
 -- Does this SQLSTATE mean that a shard or its pooler is unavailable, or that the shard has not been
 -- promoted to primary yet?
-CREATE FUNCTION jobq_router.unreachable(state text) RETURNS boolean
+CREATE FUNCTION jobq_router.is_unreachable(state text) RETURNS boolean
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN state ~ '^(08|53|57P|XX000|25006)';
 
 -- Decide whether a query across all shards can skip the shard that raised this error. It can if the
 -- shard is unreachable, in which case we emit a warning, or if the role has no privileges there.
-CREATE FUNCTION jobq_router.can_skip(at int, state text, message text) RETURNS boolean
+CREATE FUNCTION jobq_router.can_skip_shard(shard int, state text, message text) RETURNS boolean
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	IF jobq_router.unreachable(state) THEN
-		RAISE WARNING 'shard % is unreachable, so the result may be incomplete', at
+	IF jobq_router.is_unreachable(state) THEN
+		RAISE WARNING 'shard % is unreachable, so the result may be incomplete', shard
 			USING DETAIL = message;
 		RETURN true;
 	END IF;
@@ -94,29 +95,29 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION jobq_router.of_whole_queue(queue text) RETURNS SETOF int
+CREATE FUNCTION jobq_router.all_queue_shards(queue text) RETURNS SETOF int
 	LANGUAGE sql STABLE
 	RETURN unnest(jobq_router.place(queue));
 
 -- Return the shard to query for a paginated list. Raises 0A000 if the queue spans several shards.
-CREATE FUNCTION jobq_router.of_page(queue text) RETURNS int
+CREATE FUNCTION jobq_router.listing_shard(queue text) RETURNS int
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	IF jobq_router.spread(queue) > 1 THEN
+	IF jobq_router.queue_span(queue) > 1 THEN
 		RAISE EXCEPTION 'cannot list the contents of queue "%" through a router because it spans '
 			'% shards', queue,
-			jobq_router.spread(queue)
+			jobq_router.queue_span(queue)
 			USING ERRCODE = 'feature_not_supported', HINT = 'Query each shard directly.';
 	END IF;
-	RETURN jobq_router.of_queue(queue);
+	RETURN jobq_router.queue_shard(queue);
 END
 $$;
 
 -- Choose the shard for a new job. The job must be on the same shard as its dependencies and its
 -- batch. If it has neither, route it by its group or unique key, or else pick one of the queue's
 -- shards at random. Raises 0A000 if the queue or key is on a different shard from those jobs.
-CREATE FUNCTION jobq_router.of_job(
+CREATE FUNCTION jobq_router.choose_shard(
 	queue text,
 	group_key text,
 	unique_key text,
@@ -126,8 +127,8 @@ CREATE FUNCTION jobq_router.of_job(
 AS $$
 DECLARE
 	key text := coalesce(group_key, unique_key);
-	tied int[];
-	at int;
+	related_shards int[];
+	shard int;
 BEGIN
 	IF pg_current_xact_id_if_assigned() IS NOT NULL THEN
 		IF EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'jobq') THEN
@@ -140,42 +141,47 @@ BEGIN
 	END IF;
 	IF after IS NULL AND batch IS NULL THEN
 		RETURN CASE
-			WHEN key IS NOT NULL THEN jobq_router.of_key(queue, key)
-			ELSE jobq_router.of_queue(queue)
-				+ floor(random() * jobq_router.spread(queue))::int END;
+			WHEN key IS NOT NULL THEN jobq_router.key_shard(queue, key)
+			ELSE jobq_router.queue_shard(queue)
+				+ floor(random() * jobq_router.queue_span(queue))::int END;
 	END IF;
 	-- Ignore IDs that no shard could have allocated. The target shard will reject them.
-	tied := ARRAY(
-		SELECT DISTINCT jobq_router.of_id(id)
-		FROM (SELECT unnest(after) UNION ALL SELECT batch) named(id)
-		WHERE id > 0 AND id >> 45 < (SELECT jobq_router.shards()));
-	at := CASE WHEN key IS NOT NULL THEN jobq_router.of_key(queue, key) % jobq_router.shards()
-		ELSE coalesce(tied[1], jobq_router.of_queue(queue) % jobq_router.shards()) END;
-	IF cardinality(tied) > 1 OR tied[1] <> at OR at <> ALL (jobq_router.place(queue)) THEN
+	related_shards := ARRAY(
+		SELECT DISTINCT jobq_router.job_shard(id)
+		FROM (SELECT unnest(after) UNION ALL SELECT batch) related(id)
+		WHERE id > 0 AND id >> 45 < (SELECT jobq_router.shard_count()));
+	shard := CASE
+		WHEN key IS NOT NULL THEN jobq_router.key_shard(queue, key) % jobq_router.shard_count()
+		ELSE coalesce(related_shards[1],
+			jobq_router.queue_shard(queue) % jobq_router.shard_count()) END;
+	IF cardinality(related_shards) > 1 OR related_shards[1] <> shard
+		OR shard <> ALL (jobq_router.place(queue))
+	THEN
 		RAISE EXCEPTION 'a job cannot depend on jobs on another shard'
 			USING ERRCODE = 'feature_not_supported',
 			HINT = 'To keep queues on the same shard, give their names the same prefix before the '
 				'first dot.';
 	END IF;
-	RETURN at;
+	RETURN shard;
 END
 $$;
 
--- Helpers for the bulk functions. of_first() returns the first job's shard, of_one() tests whether
--- all the jobs are on that shard, and split() groups the jobs' array positions by shard.
-CREATE FUNCTION jobq_router.of_first(ids bigint[]) RETURNS int
+-- Helpers for the bulk functions. first_job_shard() returns the first job's shard, on_same_shard()
+-- tests whether all the jobs are on that shard, and group_by_shard() groups the jobs' array
+-- positions by shard.
+CREATE FUNCTION jobq_router.first_job_shard(ids bigint[]) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN jobq_router.of_id(ids[array_lower(ids, 1)]);
+	RETURN jobq_router.job_shard(ids[array_lower(ids, 1)]);
 
-CREATE FUNCTION jobq_router.of_one(ids bigint[]) RETURNS boolean
+CREATE FUNCTION jobq_router.on_same_shard(ids bigint[]) RETURNS boolean
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN (jobq_router.of_first(ids)::bigint << 45 <= ALL (ids)
-		AND (jobq_router.of_first(ids)::bigint + 1) << 45 > ALL (ids)) IS NOT FALSE;
+	RETURN (jobq_router.first_job_shard(ids)::bigint << 45 <= ALL (ids)
+		AND (jobq_router.first_job_shard(ids)::bigint + 1) << 45 > ALL (ids)) IS NOT FALSE;
 
-CREATE FUNCTION jobq_router.split(ids bigint[]) RETURNS TABLE (at int, positions int[])
+CREATE FUNCTION jobq_router.group_by_shard(ids bigint[]) RETURNS TABLE (shard int, positions int[])
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 BEGIN ATOMIC
-	SELECT jobq_router.of_id(u.id), array_agg(u.i::int ORDER BY u.i)
+	SELECT jobq_router.job_shard(u.id), array_agg(u.i::int ORDER BY u.i)
 	FROM unnest(ids) WITH ORDINALITY u(id, i)
 	GROUP BY 1;
 END;
@@ -196,22 +202,22 @@ $$;
 -- Extract one shard's elements from an array argument. Positions are 1-based, regardless of the
 -- array's lower bound. Raises 22023 unless the array has n elements; the shard can't check that,
 -- because it receives only a subset.
-CREATE FUNCTION jobq_router.pick(argument text, elements anyarray, n int, positions int[],
-	OUT picked anyarray)
+CREATE FUNCTION jobq_router.array_subset(argument text, elements anyarray, n int, positions int[],
+	OUT subset anyarray)
 	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	before int := array_lower(elements, 1) - 1;
+	base int := array_lower(elements, 1) - 1;
 BEGIN
 	PERFORM jobq_router.check_length(argument,
 		CASE WHEN array_ndims(elements) = 1 THEN cardinality(elements) END, n);
 	FOR i IN 1 .. cardinality(positions) LOOP
-		picked[i] := elements[before + positions[i]];
+		subset[i] := elements[base + positions[i]];
 	END LOOP;
 END
 $$;
 
-CREATE FUNCTION jobq_router.pick(argument text, elements jsonb, n int, positions int[])
+CREATE FUNCTION jobq_router.array_subset(argument text, elements jsonb, n int, positions int[])
 	RETURNS jsonb
 	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -224,7 +230,7 @@ $$;
 
 -- Divide a queue's limit among its n shards, and return the i'th share. Raises 0A000 if the limit
 -- is too low to give each shard at least 1.
-CREATE FUNCTION jobq_router.share(value int, setting text, i int, n int) RETURNS int
+CREATE FUNCTION jobq_router.limit_share(value int, setting text, i int, n int) RETURNS int
 	LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -240,7 +246,7 @@ $$;
 
 -- Raise 0A000 unless all the names map to the same shards as the first. This keeps a queue together
 -- with its dead-letter queue and its shared limit.
-CREATE FUNCTION jobq_router.check_names(VARIADIC names text[]) RETURNS void
+CREATE FUNCTION jobq_router.check_same_shards(VARIADIC names text[]) RETURNS void
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -257,29 +263,29 @@ END
 $$;
 
 -- Return the shard from which to read a queue's events. Raises 0A000 unless there is exactly one.
-CREATE FUNCTION jobq_router.of_events(queue text) RETURNS int
+CREATE FUNCTION jobq_router.events_shard(queue text) RETURNS int
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	IF queue IS NULL OR jobq_router.spread(queue) > 1 THEN
+	IF queue IS NULL OR jobq_router.queue_span(queue) > 1 THEN
 		RAISE EXCEPTION 'cannot read events from more than one shard at a time'
 			USING ERRCODE = 'feature_not_supported',
 			HINT = 'Specify a queue that is stored on a single shard, or query each shard '
 				'directly.';
 	END IF;
-	RETURN jobq_router.of_queue(queue);
+	RETURN jobq_router.queue_shard(queue);
 END
 $$;
 
 -- Rewrite a fix suggested by a shard so that it can run on the router, whose schema may not be
 -- named "jobq". A fix that must be run directly on the shard is turned into an SQL comment.
-CREATE FUNCTION jobq_router.fix(at int, fix text) RETURNS text
+CREATE FUNCTION jobq_router.rewrite_fix(shard int, fix text) RETURNS text
 	LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
 	RETURN CASE WHEN fix ~ '^(-- )?SELECT jobq[.](?!adopt[(])'
 		THEN regexp_replace(fix, 'jobq', '@extschema@')
-		ELSE '-- On shard ' || at::text || ': ' || ltrim(fix, '- ') END;
+		ELSE '-- On shard ' || shard::text || ': ' || ltrim(fix, '- ') END;
 
-CREATE FUNCTION jobq_router.refuse(name text) RETURNS void
+CREATE FUNCTION jobq_router.raise_unsupported(name text) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN

@@ -8,11 +8,11 @@ CREATE FUNCTION jobq_router.set_shards(connections text[]) RETURNS void
 AS $$
 DECLARE
 	n int := coalesce(cardinality(connections), 0);
-	known int := jobq_router.shards();
+	old_count int := jobq_router.shard_count();
 	-- Shards recognize router connections by application_name; see src/hooks/shard_guard.c.
 	options text := (
 		SELECT string_agg(format('%s p%s %L',
-			CASE WHEN i <= known THEN 'SET' WHEN known > 0 THEN 'ADD' ELSE '' END, i - 1,
+			CASE WHEN i <= old_count THEN 'SET' WHEN old_count > 0 THEN 'ADD' ELSE '' END, i - 1,
 			c || ' application_name=jobq_router'), ', ' ORDER BY i)
 		FROM unnest(connections) WITH ORDINALITY u(c, i));
 BEGIN
@@ -32,13 +32,13 @@ BEGIN
 			HINT = 'Use the format "host=... port=... dbname=...". Each role connects as itself, '
 				'with the password from its user mapping or the password file.';
 	END IF;
-	IF known NOT IN (0, n) THEN
-		RAISE EXCEPTION 'cannot change the number of shards (currently %)', known
+	IF old_count NOT IN (0, n) THEN
+		RAISE EXCEPTION 'cannot change the number of shards (currently %)', old_count
 			USING ERRCODE = 'object_not_in_prerequisite_state',
 			HINT = 'The shard count determines where queues and groups are stored. To add '
 				'capacity, move existing shards to other servers.';
 	END IF;
-	IF known > 0 THEN
+	IF old_count > 0 THEN
 		EXECUTE 'ALTER SERVER jobq OPTIONS (' || options || ')';
 		RETURN;
 	END IF;
@@ -87,7 +87,7 @@ ALTER EVENT TRIGGER jobq_router_user_mapping ENABLE ALWAYS;
 -- Revoke any grants on PL/Proxy's own functions, such as those made by GRANT ON ALL FUNCTIONS IN
 -- SCHEMA. Nobody needs to call these directly, and plproxy_fdw_validator() crashes the server when
 -- passed an option without a value. DDL commands are safe, since their options always have values.
-CREATE FUNCTION jobq_router.close_plproxy() RETURNS event_trigger
+CREATE FUNCTION jobq_router.revoke_plproxy_grants() RETURNS event_trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -105,11 +105,11 @@ BEGIN
 END
 $$;
 CREATE EVENT TRIGGER jobq_router_plproxy ON ddl_command_end WHEN TAG IN ('GRANT')
-	EXECUTE FUNCTION jobq_router.close_plproxy();
+	EXECUTE FUNCTION jobq_router.revoke_plproxy_grants();
 ALTER EVENT TRIGGER jobq_router_plproxy ENABLE ALWAYS;
 
 -- This GRANT is a no-op whose only purpose is to fire the trigger.
-GRANT EXECUTE ON FUNCTION jobq_router.close_plproxy TO PUBLIC;
+GRANT EXECUTE ON FUNCTION jobq_router.revoke_plproxy_grants TO PUBLIC;
 
 -- The foreign server survives DROP EXTENSION. Don't reuse it, because nothing has been checking its
 -- user mappings in the meantime.
@@ -125,7 +125,7 @@ $do$;
 
 -- Return a shard's jobq version and DateStyle. Queries that run on a shard must schema-qualify
 -- every name, because the shard's database owner controls search_path.
-CREATE FUNCTION jobq_router.inspect_catalog(at int)
+CREATE FUNCTION jobq_router.inspect_catalog(shard int)
 	RETURNS TABLE (version text, datestyle text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
@@ -134,11 +134,11 @@ AS $$ CLUSTER 'jobq'; RUN ON $1;
 		pg_catalog.current_setting('datestyle') AS datestyle;
 $$;
 
-CREATE FUNCTION jobq_router.inspect(at int) RETURNS TABLE (number int, system text)
+CREATE FUNCTION jobq_router.inspect_identity(shard int) RETURNS TABLE (number int, database_id text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT (s.last_value OPERATOR(pg_catalog.>>) 37)::pg_catalog.int4 AS number,
-		(SELECT i.id::pg_catalog.text FROM jobq_internal.identity i) AS system
+		(SELECT i.id::pg_catalog.text FROM jobq_internal.identity i) AS database_id
 	FROM jobq_internal.job_block_seq s;
 $$;
 
@@ -148,38 +148,38 @@ CREATE FUNCTION jobq_router.check() RETURNS TABLE (shard int, problem text)
 AS $$
 #variable_conflict use_column
 DECLARE
-	c record;
-	p record;
-	seen text[] := '{}';
+	catalog_info record;
+	shard_info record;
+	seen_databases text[] := '{}';
 BEGIN
-	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shard_count() - 1 LOOP
 		BEGIN
-			SELECT * INTO c FROM jobq_router.inspect_catalog(i);
+			SELECT * INTO catalog_info FROM jobq_router.inspect_catalog(i);
 			-- If the extension isn't installed, its schemas could belong to anyone, so stop here.
-			IF c.version IS NULL THEN
+			IF catalog_info.version IS NULL THEN
 				RETURN QUERY SELECT i, 'The jobq extension is not installed on this shard.'::text;
 				CONTINUE;
 			END IF;
-			SELECT * INTO p FROM jobq_router.inspect(i);
-			IF c.version <> '@version@' THEN
+			SELECT * INTO shard_info FROM jobq_router.inspect_identity(i);
+			IF catalog_info.version <> '@version@' THEN
 				RETURN QUERY SELECT i,
 					format('The shard has jobq version %s, but the router has @version@.',
-						c.version);
+						catalog_info.version);
 			END IF;
-			IF p.number <> i THEN
+			IF shard_info.number <> i THEN
 				RETURN QUERY SELECT i,
 					format('The database is configured as shard %s. Call jobq.set_shard(%s) on it '
-						'before enqueuing any jobs.', p.number, i);
+						'before enqueuing any jobs.', shard_info.number, i);
 			END IF;
-			IF c.datestyle NOT LIKE 'ISO%' THEN
+			IF catalog_info.datestyle NOT LIKE 'ISO%' THEN
 				RETURN QUERY SELECT i,
 					format('The shard''s DateStyle is %s. Set it to ISO, or routers may misread '
-						'timestamps.', c.datestyle);
+						'timestamps.', catalog_info.datestyle);
 			END IF;
-			IF p.system = ANY (seen) THEN
+			IF shard_info.database_id = ANY (seen_databases) THEN
 				RETURN QUERY SELECT i, 'Another shard points to the same database.'::text;
 			END IF;
-			seen := seen || p.system;
+			seen_databases := seen_databases || shard_info.database_id;
 		EXCEPTION WHEN OTHERS THEN
 			RETURN QUERY SELECT i, SQLERRM;
 		END;
@@ -187,13 +187,13 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION jobq_router.has_schedule(at int, schedule text) RETURNS boolean
+CREATE FUNCTION jobq_router.has_schedule(shard int, schedule text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT EXISTS (SELECT FROM jobq.schedules s WHERE s.name OPERATOR(pg_catalog.=) $2);
 $$;
 
-CREATE FUNCTION jobq_router.is_paused_schedule(at int, schedule text) RETURNS boolean
+CREATE FUNCTION jobq_router.is_paused_schedule(shard int, schedule text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT EXISTS (SELECT FROM jobq.schedules s
@@ -202,49 +202,49 @@ $$;
 
 -- Find the shard that stores a schedule. If the schedule doesn't exist, return any shard that the
 -- role can access. Raises an error if the schedule was not found and a shard is unreachable.
-CREATE FUNCTION jobq_router.of_schedule(schedule text) RETURNS int
+CREATE FUNCTION jobq_router.schedule_shard(schedule text) RETURNS int
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	silent int;
-	why text;
-	other int;
+	failed_shard int;
+	error_message text;
+	fallback_shard int;
 BEGIN
-	FOR p IN 0 .. jobq_router.shards() - 1 LOOP
+	FOR shard IN 0 .. jobq_router.shard_count() - 1 LOOP
 		BEGIN
-			IF jobq_router.has_schedule(p, schedule) THEN
-				RETURN p;
+			IF jobq_router.has_schedule(shard, schedule) THEN
+				RETURN shard;
 			END IF;
-			other := p;
+			fallback_shard := shard;
 		EXCEPTION
 			WHEN insufficient_privilege THEN
 				NULL; -- the role may still have privileges on other shards
 			WHEN OTHERS THEN
-				IF NOT jobq_router.unreachable(SQLSTATE) THEN
+				IF NOT jobq_router.is_unreachable(SQLSTATE) THEN
 					RAISE;
 				END IF;
-				silent := p;
-				why := SQLERRM;
+				failed_shard := shard;
+				error_message := SQLERRM;
 		END;
 	END LOOP;
-	IF silent IS NOT NULL THEN
+	IF failed_shard IS NOT NULL THEN
 		RAISE EXCEPTION 'shard % is unreachable, so schedule "%" could not be looked up',
-			silent, schedule
-			USING ERRCODE = 'connection_exception', DETAIL = why;
+			failed_shard, schedule
+			USING ERRCODE = 'connection_exception', DETAIL = error_message;
 	END IF;
-	RETURN coalesce(other, 0);
+	RETURN coalesce(fallback_shard, 0);
 END
 $$;
 
-REVOKE ALL ON FUNCTION jobq_router.set_shards, jobq_router.inspect_catalog, jobq_router.inspect,
-	jobq_router.check FROM PUBLIC;
+REVOKE ALL ON FUNCTION jobq_router.set_shards, jobq_router.inspect_catalog,
+	jobq_router.inspect_identity, jobq_router.check FROM PUBLIC;
 
 -- The relay, for a router database that also has jobq installed. The application enqueues jobs
 -- locally, as part of its own transaction. The relay runs as the queue's in-database handler and
 -- forwards each job to its shard exactly once. A group's jobs arrive in commit order, because the
 -- handler receives them one at a time.
 CREATE FUNCTION jobq_router.enqueue_relayed(
-	at int, key text, queue text, payload jsonb, options jsonb)
+	shard int, key text, queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue_relayed($2, $3, $4, $5) x; $$;
 
@@ -266,11 +266,12 @@ BEGIN
 		key := coalesce(d.group_key, j.options ->> 'unique_key');
 		RETURN to_jsonb(jobq_router.enqueue_relayed(
 			CASE WHEN key IS NULL
-				THEN jobq_router.of_queue(j.queue) + (d.job_id % jobq_router.spread(j.queue))::int
-				ELSE jobq_router.of_key(j.queue, key) END,
+				THEN jobq_router.queue_shard(j.queue)
+					+ (d.job_id % jobq_router.queue_span(j.queue))::int
+				ELSE jobq_router.key_shard(j.queue, key) END,
 			format('%s %s', j.source, d.job_id), j.queue, d.payload, j.options));
 	EXCEPTION WHEN OTHERS THEN
-		IF NOT jobq_router.unreachable(SQLSTATE) THEN
+		IF NOT jobq_router.is_unreachable(SQLSTATE) THEN
 			RAISE;
 		END IF;
 		-- Retry later without using an attempt. Jobs for other shards can proceed in the meantime.

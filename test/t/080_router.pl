@@ -119,7 +119,7 @@ my $parent = sql(q{SELECT jobq.enqueue('parents/4')});
 my $lease = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('parents/4')});
 my ($near, $far) = map {
 	sql("SELECT min(k) FROM generate_series(1, 50) k
-		WHERE jobq_router.of_key('parents/4', k::text) % 4 $_ ($parent\::bigint >> 45)"
+		WHERE jobq_router.key_shard('parents/4', k::text) % 4 $_ ($parent\::bigint >> 45)"
 	)
 } '=', '<>';
 is(state_of(qq{SELECT jobq.spawn($lease, 'far', '[{"$_": "$far"}]')}),
@@ -194,7 +194,7 @@ is(sql(q{SELECT condition, active FROM jobq.status WHERE queue = 'it''s'}),
 	'silent_worker|1', "jobq.status reports a shard's silent worker");
 is(sql(sql(q{SELECT fix FROM jobq.problems() WHERE kind = 'silent_worker'})),
 	1, 'the suggested fix for a silent worker runs on the router');
-is( sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}),
+is( sql(q{SELECT jobq_router.rewrite_fix(2, '-- SELECT jobq.adopt();')}),
 	'-- On shard 2: SELECT jobq.adopt();',
 	'a suggested fix that must run on a shard names that shard');
 sql(q{SELECT jobq.drop_queue('it''s', force => true)});
@@ -204,7 +204,7 @@ sql(q{SELECT jobq.drop_queue('it''s', force => true)});
 sql(q{SELECT jobq.create_queue('keys/4')});
 my @groups = split /\n/, sql(
 	q{SELECT min(n) FROM generate_series(1, 100) n
-	GROUP BY jobq_router.of_key('keys/4', n::text) % 4});
+	GROUP BY jobq_router.key_shard('keys/4', n::text) % 4});
 for my $pair ([ @groups[ 0, 1 ] ], [ @groups[ 1, 0 ] ])
 {
 	my $find = "SELECT jobq.find_job('keys/4', '@$pair')";
