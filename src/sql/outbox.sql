@@ -72,7 +72,8 @@ DECLARE
 		LIMIT 1);
 BEGIN
 	IF earlier IS NOT NULL THEN
-		RAISE EXCEPTION 'cannot be enqueued ahead of job %, which was rejected', earlier
+		RAISE EXCEPTION 'the job must wait for rejected outbox job %, which has the same group key '
+			'or unique key', earlier
 			USING ERRCODE = 'integrity_constraint_violation';
 	END IF;
 END

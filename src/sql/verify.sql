@@ -195,7 +195,7 @@ BEGIN ATOMIC
 
 	-- A live job must have exactly one state, or none if it is about to join a backlog at commit.
 	SELECT 'job_state',
-		format('Job %s has %s states instead of one: '
+		format('Job %s should be in exactly one state, but is in %s: '
 			'ready %s, delayed %s, pending %s, backlog %s, lease %s.',
 		j.id, coalesce(s.n, 0), coalesce(s.ready, 0), coalesce(s.delayed, 0),
 		coalesce(s.pending, 0), coalesce(s.backlog, 0), coalesce(s.lease, 0))
@@ -214,9 +214,8 @@ BEGIN ATOMIC
 	UNION ALL
 	-- A ticket must have the same queue and priority as its job.
 	SELECT 'ticket_differs',
-		format('Job %s has queue %s and priority %s, but its row in %s has '
-		'queue %s and priority %s.',
-		j.id, j.queue_id, j.priority, s.kind, s.queue_id, coalesce(s.priority::text, 'none'))
+		format('Job %s has queue %s and priority %s, but its %s row has queue %s%s.',
+		j.id, j.queue_id, j.priority, s.kind, s.queue_id, ' and priority ' || s.priority::text)
 	FROM job_state s
 		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE s.queue_id <> j.queue_id OR s.priority <> j.priority
@@ -240,8 +239,10 @@ BEGIN ATOMIC
 	-- dequeue() identifies suspected poison jobs by their lane or backlog row, so these must agree
 	-- with the job's crash count.
 	SELECT 'crashes',
-		format('Job %s has %s consecutive crashes, which is inconsistent with its row in %s.',
-		j.id, coalesce(j.crashes, 0), t.kind)
+		format('Job %s has crashed %s times in a row, but its %s row %s it as a suspected poison '
+			'job.',
+		j.id, coalesce(j.crashes, 0), t.kind,
+		CASE WHEN t.suspect THEN 'marks' ELSE 'does not mark' END)
 	FROM (
 		SELECT 'ready' AS kind, r.job_id, r.lane = 4 AS suspect
 		FROM jobq_internal.ready r WHERE r.lane IN (0, 4)
@@ -254,9 +255,17 @@ BEGIN ATOMIC
 	-- A suspected poison job must be leased alone, unless an in-database handler is running it.
 	-- Note that saving a step can reset the job's crash count to 0 during the lease.
 	SELECT 'suspect_lease',
-		format('Lease %s (%s jobs, %s crashes) is inconsistent with the '
-		'suspect status of job %s (%s crashes).',
-		h.token, h.jobs, coalesce(h.crashes, 0), j.id, coalesce(j.crashes, 0))
+		CASE WHEN coalesce(j.crashes, 0) < 2
+			THEN format('Job %s is not a suspected poison job, but lease %s marks it as one.',
+				j.id, h.token)
+		WHEN h.jobs > 1
+			THEN format('Suspected poison job %s must be leased alone, but lease %s has %s jobs.',
+				j.id, h.token, h.jobs)
+		WHEN h.holder IS NULL
+			THEN format('Job %s is a suspected poison job, but lease %s does not mark it as one.',
+				j.id, h.token)
+		ELSE format('Job %s has crashed %s times in a row, but lease %s records %s crashes.',
+			j.id, j.crashes, h.token, coalesce(h.crashes, 0)) END
 	FROM (
 		SELECT l.token, l.crashes, l.holder, cardinality(l.job_ids) AS jobs,
 			unnest(l.job_ids) AS job_id
@@ -296,8 +305,8 @@ BEGIN ATOMIC
 	-- A history table is truncated at its latest time in history_expiry, so none of its jobs may
 	-- expire later than that.
 	SELECT 'history_expiry',
-		format('Job %s should be retained until %s, but the expiry time of history_%s is %s.',
-		h.id, h.expiry, h.part, coalesce(e.expiry::text, 'NULL'))
+		format('Job %s should be retained until %s, but its table history_%s %s.',
+		h.id, h.expiry, h.part, coalesce('expires at ' || e.expiry::text, 'has no expiry time'))
 	FROM jobq_internal.history h
 		LEFT JOIN (SELECT e.part, max(e.expiry) AS expiry FROM jobq_internal.history_expiry e
 			GROUP BY e.part) e ON e.part = h.part
@@ -324,8 +333,9 @@ BEGIN ATOMIC
 		OR cardinality(l.job_ids) < 64 AND l.cancel >> cardinality(l.job_ids) <> 0
 	UNION ALL
 	-- Every group in job_group must have exactly one ticket.
-	SELECT 'group_ticket', format('Group %s has %s tickets instead of one: %s.',
-		g.id, count(t.kind), coalesce(string_agg(t.kind, ', '), 'none'))
+	SELECT 'group_ticket',
+		format('Group %s should have exactly one ticket, but has %s%s.',
+		g.id, count(t.kind), ' (' || string_agg(t.kind, ', ') || ')')
 	FROM jobq_internal.job_group g
 		LEFT JOIN group_ticket t ON t.group_id = g.id
 	GROUP BY g.id
@@ -362,7 +372,7 @@ BEGIN ATOMIC
 	-- scheduler cleans up groups that have a delayed ticket or a recheck request. A ready ticket
 	-- can be left over if the last job was removed while a worker was claiming the ticket, and the
 	-- worker then rolled back. The next worker cleans that up.
-	SELECT 'group_empty', format('Group %s has a ticket in %s, but no jobs.', t.group_id, t.kind)
+	SELECT 'group_empty', format('Group %s has a %s row, but no jobs.', t.group_id, t.kind)
 	FROM group_ticket t
 		LEFT JOIN backlog b ON b.group_id = t.group_id
 		LEFT JOIN leased_group w ON w.group_id = t.group_id
@@ -373,9 +383,10 @@ BEGIN ATOMIC
 		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d WHERE d.group_id = t.group_id)
 	UNION ALL
 	SELECT 'group_use',
-		format('Group %s has the wrong number of group_use rows (%s) for a group that is %s.',
-		coalesce(p.group_id, u.group_id), coalesce(u.n, 0),
-		CASE WHEN p.group_id IS NULL THEN 'not parallel' ELSE 'parallel' END)
+		CASE WHEN p.group_id IS NULL
+			THEN format('Group %s has a group_use row, but is not a parallel group.', u.group_id)
+		ELSE format('Parallel group %s should have exactly one group_use row, but has %s.',
+			p.group_id, coalesce(u.n, 0)) END
 	FROM parallel p
 		FULL JOIN (SELECT u.group_id, count(*) AS n FROM jobq_internal.group_use u
 			GROUP BY u.group_id) u
@@ -413,16 +424,18 @@ BEGIN ATOMIC
 		WHERE h <= n.group_seq AND (u.partial OR h >> 45 = n.group_seq >> 45))
 	UNION ALL
 	SELECT 'group_backlog_job',
-		format('The backlog of group %s contains job %s, which belongs to queue %s and group %s.',
-		n.group_id, n.job_id, j.queue_id, coalesce(j.group_key, 'none'))
+		format('The backlog of group %s contains job %s, which belongs to %s in queue %s.',
+		n.group_id, n.job_id, coalesce('group "' || j.group_key || '"', 'no group'), j.queue_id)
 	FROM jobq_internal.group_backlog n
 		JOIN jobq_internal.job j ON j.id = n.job_id
 		LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
 	WHERE (g.queue_id, g.group_key) IS DISTINCT FROM (j.queue_id, j.group_key)
 	UNION ALL
 	SELECT 'group_backlog_job',
-		format('Job %s has timeout %s, which is inconsistent with its group_backlog row.',
-		j.id, coalesce(j.timeout::text, 'none'))
+		CASE WHEN j.timeout IS NULL
+			THEN format('Job %s has no timeout, but its group_backlog row has one.', j.id)
+		ELSE format('Job %s has a timeout of %s, but its group_backlog row has no timeout.',
+			j.id, j.timeout) END
 	FROM jobq_internal.group_backlog n
 		JOIN jobq_internal.job j ON j.id = n.job_id
 	WHERE (n.timeout IS NULL) <> (j.timeout IS NULL)
@@ -438,8 +451,8 @@ BEGIN ATOMIC
 	WHERE n.not_before IS NOT NULL AND (n.group_seq > b.first OR d.group_id IS NULL)
 	UNION ALL
 	SELECT 'lease_job',
-		format('The lease on group %s contains job %s, which belongs to queue %s and group %s.',
-		l.group_id, l.job_id, j.queue_id, coalesce(j.group_key, 'none'))
+		format('The lease on group %s contains job %s, which belongs to %s in queue %s.',
+		l.group_id, l.job_id, coalesce('group "' || j.group_key || '"', 'no group'), j.queue_id)
 	FROM leased l
 		JOIN jobq_internal.job j ON j.id = l.job_id
 		JOIN jobq_internal.job_group g ON g.id = l.group_id
@@ -470,9 +483,10 @@ BEGIN ATOMIC
 			GROUP BY n.group_id, n.group_seq >> 45) b ON b.group_id = t.group_id
 	WHERE t.from_group_seq > b.first AND t.from_group_seq >> 45 = b.first >> 45
 	UNION ALL
-	SELECT 'lease_group_seqs', format('Lease %s on group %s has invalid group_seqs %s for jobs %s.',
-		l.token, coalesce(l.group_id::text, 'none'), coalesce(l.group_seqs::text, 'none'),
-		l.job_ids)
+	SELECT 'lease_group_seqs',
+		format('Lease %s (%s) has an invalid group_seqs value %s for jobs %s.',
+		l.token, coalesce('group ' || l.group_id::text, 'ungrouped'),
+		coalesce(l.group_seqs::text, 'NULL'), l.job_ids)
 	FROM jobq_internal.lease l
 	WHERE (l.group_id IS NULL) <> (l.group_seqs IS NULL)
 		OR l.group_id IS NOT NULL
@@ -483,16 +497,20 @@ BEGIN ATOMIC
 	UNION ALL
 	-- A lease's lane must match its type (job or group), and only group leases can be draining.
 	SELECT 'lease_lane',
-		format('Lease %s on group %s has an invalid lane or drain state (lane %s, draining %s).',
-		l.token, coalesce(l.group_id::text, 'none'), l.lane, l.draining)
+		format('Lease %s (%s) has an invalid lane or drain state: lane = %s, draining = %s, '
+			'drain_told = %s.',
+		l.token, coalesce('group ' || l.group_id::text, 'ungrouped'), l.lane, l.draining::text,
+		coalesce(l.drain_told, false)::text)
 	FROM jobq_internal.lease l
 	WHERE CASE WHEN l.group_id IS NULL THEN l.lane NOT IN (0, 1, 4) OR l.draining
 		ELSE l.lane NOT IN (2, 3, 5) END
 		OR l.drain_told AND NOT l.draining
 	UNION ALL
 	SELECT 'blocked_group',
-		format('Blocked group %s has an invalid combination of reason %s and dead job %s.',
-		h.group_id, h.reason, coalesce(h.dead_job::text, 'none'))
+		format('The blocked_group row for group %s is invalid: reason = %s, dead_job = %s, '
+			'dead_group_seq = %s.',
+		h.group_id, h.reason, coalesce(h.dead_job::text, 'NULL'),
+		coalesce(h.dead_group_seq::text, 'NULL'))
 	FROM jobq_internal.blocked_group h
 	WHERE h.reason NOT IN ('paused', 'blocked')
 		OR h.reason = 'blocked' AND (h.dead_job IS NULL OR h.dead_group_seq IS NULL)
@@ -500,7 +518,7 @@ BEGIN ATOMIC
 	UNION ALL
 	-- If a ticket is marked as paused but its group is not, nothing will ever resume the group.
 	SELECT 'blocked_group',
-		format('Group %s is stuck: its ticket is marked as paused, but group "%s" is not paused.',
+		format('Group %s ("%s") is stuck: it is not paused, but its ticket is marked as paused.',
 		h.group_id, g.group_key)
 	FROM jobq_internal.blocked_group h
 		JOIN jobq_internal.job_group g ON g.id = h.group_id
@@ -522,10 +540,11 @@ BEGIN ATOMIC
 	WHERE h.dead_group_seq >= b.first
 	UNION ALL
 	SELECT 'delayed_group',
-		format('Delayed job %s has group key %s, but its ticket indicates that it belongs to %s.',
-		j.id,
-		coalesce(j.group_key, 'none'),
-		CASE WHEN d.group_id = 0 THEN 'a group' ELSE 'no group' END)
+		CASE WHEN j.group_key IS NULL
+			THEN format('Delayed job %s has no group key, but its ticket is marked as grouped.',
+				j.id)
+		ELSE format('Delayed job %s belongs to group "%s", but its ticket is marked as ungrouped.',
+			j.id, j.group_key) END
 	FROM jobq_internal.delayed d
 		JOIN jobq_internal.job j ON j.id = d.job_id
 	WHERE (d.group_id IS NOT NULL) <> (j.group_key IS NOT NULL)
@@ -552,9 +571,8 @@ BEGIN ATOMIC
 	-- free_attempts cannot exceed the number of finished attempts. For an active job, the attempt
 	-- number includes the running attempt, so subtract one.
 	SELECT 'attempt',
-		format('The %s row for job %s has attempt number %s, which is too low for %s free '
-			'attempts.',
-		s.kind, j.id, s.attempt, coalesce(j.free_attempts, 0))
+		format('Job %s has free_attempts = %s, but its %s row shows only %s finished attempts.',
+		j.id, coalesce(j.free_attempts, 0), s.kind, s.attempt - (s.kind = 'lease')::int)
 	FROM job_state s
 		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE s.attempt - (s.kind = 'lease')::int < coalesce(j.free_attempts, 0)
@@ -563,8 +581,8 @@ BEGIN ATOMIC
 	-- because failures from before a redrive are numbered 0 and below.
 	SELECT 'failure', format('A failure is recorded for attempt %s of job %s, which %s.',
 		f.attempt, f.job_id,
-		CASE WHEN j.id IS NULL THEN 'is not live' ELSE format('is only on attempt %s',
-			s.attempt) END)
+		CASE WHEN j.id IS NULL THEN 'has finished or does not exist'
+			ELSE format('is only on attempt %s', s.attempt) END)
 	FROM jobq_internal.failure f
 		LEFT JOIN jobq_internal.job j ON j.id = f.job_id
 		LEFT JOIN job_state s ON s.job_id = f.job_id
@@ -572,10 +590,8 @@ BEGIN ATOMIC
 	UNION ALL
 	-- If a failed attempt records a token or a worker, it must also record a start time.
 	SELECT f.kind,
-		format('Attempt %s of job %s has incomplete lease details (token %s, '
-		'start time %s, worker %s).',
-		f.attempt, f.id, coalesce(f.token::text, 'none'), coalesce(f.started::text, 'NULL'),
-		coalesce(f.worker, 'none'))
+		format('Attempt %s of job %s records a lease (token %s, worker %s), but no start time.',
+		f.attempt, f.id, coalesce(f.token::text, 'NULL'), coalesce(f.worker, 'NULL'))
 	FROM (
 		SELECT 'failure' AS kind, f.job_id AS id, f.attempt, f.token, f.started, f.worker
 		FROM jobq_internal.failure f
@@ -591,9 +607,11 @@ BEGIN ATOMIC
 	GROUP BY f.job_id, f.attempt
 	HAVING count(*) > 1
 	UNION ALL
-	SELECT 'step', format('Found an invalid step row (kind %s, name "%s") for job %s, which %s.',
-		p.kind, p.name, p.job_id,
-		CASE WHEN j.id IS NULL THEN 'is not live' ELSE 'is live' END)
+	SELECT 'step',
+		format('Job %s %s step row (kind "%s", name "%s").', p.job_id,
+		CASE WHEN j.id IS NULL THEN 'has finished or does not exist, but still has a'
+			ELSE 'has an invalid' END,
+		p.kind, p.name)
 	FROM jobq_internal.step p
 		LEFT JOIN jobq_internal.job j ON j.id = p.job_id
 	-- A signal that races with the job finishing can leave orphaned rows behind temporarily.
@@ -610,8 +628,9 @@ BEGIN ATOMIC
 		OR (p.kind NOT IN ('i', 'm') AND p.wait IS NOT NULL)
 	UNION ALL
 	-- A wait resolved by a signal must have consumed exactly one signal, and any other wait none.
-	SELECT 'step', format('Wait "%s" in job %s was satisfied %s times, but consumed %s signals.',
-		coalesce(p.wait, p.name), p.job_id, count(p.outcome), count(p.wait))
+	SELECT 'step',
+		format('The wait step "%s" in job %s consumed %s signals, but should have consumed %s.',
+		coalesce(p.wait, p.name), p.job_id, count(p.wait), count(p.outcome))
 	FROM jobq_internal.step p
 		JOIN jobq_internal.job j ON j.id = p.job_id
 	WHERE p.kind = 'w' AND p.outcome = 's' OR p.kind = 'm' AND p.wait IS NOT NULL
@@ -634,40 +653,42 @@ BEGIN ATOMIC
 				AND m.signal = ANY (w.names) AND m.at <= w.until))
 	UNION ALL
 	SELECT 'missing_queue',
-		format('The %s %s refers to queue %s, which does not exist.', u.kind, u.id, u.queue_id)
+		format('Queue %s does not exist, but is referenced by %s.', u.queue_id,
+		concat_ws(' ', u.kind, u.id))
 	FROM (
 		SELECT 'job' AS kind, j.id, j.queue_id FROM jobq_internal.job j
 		UNION ALL
-		SELECT 'row in ' || s.kind || ' of job', s.job_id, s.queue_id
+		SELECT 'the ' || s.kind || ' row for job', s.job_id, s.queue_id
 		FROM job_state s WHERE s.kind <> 'group_backlog'
 		UNION ALL
 		SELECT 'group', g.id, g.queue_id FROM jobq_internal.job_group g
 		UNION ALL
-		SELECT DISTINCT 'group_setting row for queue', s.queue_id, s.queue_id
+		SELECT DISTINCT 'a group_setting row', NULL::bigint, s.queue_id
 		FROM jobq_internal.group_setting s
 		UNION ALL
-		SELECT DISTINCT 'group_rate row for queue', r.queue_id, r.queue_id
+		SELECT DISTINCT 'a group_rate row', NULL::bigint, r.queue_id
 		FROM jobq_internal.group_rate r
 		UNION ALL
-		SELECT DISTINCT 'cool-down in queue', w.queue_id, w.queue_id FROM jobq_internal.cool_down w
+		SELECT DISTINCT 'a cool_down row', NULL::bigint, w.queue_id FROM jobq_internal.cool_down w
 		UNION ALL
-		SELECT 'unique key reservation for job', w.job_id, w.queue_id
+		SELECT 'the unique key reservation for job', w.job_id, w.queue_id
 		FROM jobq_internal.unique_window w
 		UNION ALL
-		SELECT DISTINCT 'row in queue_acl for queue', a.queue_id, a.queue_id
+		SELECT DISTINCT 'a queue_acl row', NULL::bigint, a.queue_id
 		FROM jobq_internal.queue_acl a
 		UNION ALL
-		SELECT 'pause in queue', p.queue_id, p.queue_id FROM jobq_internal.pause p
+		SELECT 'a pause row', NULL::bigint, p.queue_id FROM jobq_internal.pause p
 		UNION ALL
-		SELECT 'dead_letter_queue of queue', q.id, q.dead_letter_queue
+		SELECT 'the dead_letter_queue setting of queue', q.id, q.dead_letter_queue
 		FROM jobq_internal.queue q WHERE q.dead_letter_queue IS NOT NULL) u
 		LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 	WHERE q.id IS NULL
 	UNION ALL
 	-- A leftover pause row could make the next pause show the wrong role and reason.
 	SELECT 'pause',
-		format('Queue %s%s is not paused, but has a leftover pause record (by %s at %s).',
-		q.id, ', group "' || nullif(p.group_key, '') || '",', p.paused_by, p.since)
+		format('%s %s is not paused, but has a leftover pause record (paused by %s at %s).',
+		coalesce('Group "' || nullif(p.group_key, '') || '" in queue', 'Queue'), q.id,
+		p.paused_by, p.since)
 	FROM jobq_internal.pause p
 		JOIN jobq_internal.queue q ON q.id = p.queue_id
 	WHERE CASE WHEN p.group_key = '' THEN NOT q.paused
@@ -705,8 +726,9 @@ BEGIN ATOMIC
 	UNION ALL
 	-- dependency.ended must be consistent with the job's after_dead policy.
 	SELECT 'dependency_ended',
-		format('Job %s (after_dead %s) has a dependency on job %s with invalid outcome code %s.',
-		d.job_id, coalesce(j.after_dead::text, 'none'), d.on_job, d.ended)
+		format('Job %s depends on job %s, but the dependency has an invalid outcome code "%s" '
+			'(after_dead = %s).',
+		d.job_id, d.on_job, d.ended, coalesce(j.after_dead::text, 'NULL'))
 	FROM jobq_internal.dependency d
 		JOIN jobq_internal.job j ON j.id = d.job_id
 	WHERE d.ended IS NOT NULL AND (d.on_job = d.job_id
@@ -739,15 +761,19 @@ BEGIN ATOMIC
 	WHERE m.batch IS NULL AND d.on_job <> d.job_id
 	UNION ALL
 	-- Completion is final, so a live job cannot have a "completed" outcome.
-	SELECT 'outcome', format('Job %s has an unexpected outcome with state %s%s.', o.job_id, o.state,
-		CASE WHEN j.id IS NOT NULL THEN ' while it is still live' END)
+	SELECT 'outcome',
+		CASE WHEN o.state = 'c'
+			THEN format('Job %s has not finished, but its outcome is recorded as completed.',
+				o.job_id)
+		ELSE format('Job %s has an unrecognized outcome code "%s".', o.job_id, o.state) END
 	FROM jobq_internal.outcome o
 		LEFT JOIN jobq_internal.job j ON j.id = o.job_id
 	WHERE o.state NOT IN ('c', 'x', 'e', 'd', 'r') OR o.state = 'c' AND j.id IS NOT NULL
 	UNION ALL
-	SELECT 'after_dead', format('Job %s is %s and has an invalid after_dead value (%s).', j.id,
-		CASE WHEN s.job_id IS NULL THEN 'not pending' ELSE 'pending' END,
-		coalesce(j.after_dead::text, 'none'))
+	SELECT 'after_dead',
+		CASE WHEN j.after_dead IS NULL
+			THEN format('Job %s is waiting for other jobs, but has no after_dead policy.', j.id)
+		ELSE format('Job %s has an unrecognized after_dead policy "%s".', j.id, j.after_dead) END
 	FROM jobq_internal.job j
 		LEFT JOIN waiter s ON s.job_id = j.id
 	WHERE j.after_dead NOT IN ('w', 'c', 'r') OR s.job_id IS NOT NULL AND j.after_dead IS NULL
@@ -770,14 +796,14 @@ BEGIN ATOMIC
 	WHERE NOT EXISTS (SELECT FROM waiter s WHERE s.job_id = b.job_id)
 	UNION ALL
 	SELECT 'outdated',
-		format('Job %s is marked as superseded, but is not active or has no unique key.',
-		j.id)
+		format('Job %s is marked as outdated, but %s.', j.id,
+		CASE WHEN j.unique_key IS NULL THEN 'has no unique key' ELSE 'is not active' END)
 	FROM job_state s
 		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE j.outdated AND (s.kind <> 'lease' OR j.unique_key IS NULL)
 	UNION ALL
-	SELECT 'outdated', format('Job %s is marked as superseded, but is still blocking its group.',
-		d.id)
+	SELECT 'outdated',
+		format('Dead job %s is marked as outdated, but is still blocking its group.', d.id)
 	FROM jobq_internal.blocked_group b
 		JOIN jobq_internal.dead_letter d ON d.id = b.dead_job
 	WHERE d.outdated
