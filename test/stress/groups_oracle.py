@@ -463,10 +463,10 @@ class GroupOracle(Oracle):
         """Checks that jobs start in group order (S3, S4, S8, S9)."""
         entries = self.places.get(group, [])
         place = {job: i for i, (_, job) in enumerate(entries)}
-        router, prev, started = 0, None, set()
+        front, prev, started = 0, None, set()
         for lease in leases:
-            while router < len(entries) and self.left(entries[router][1], lease):
-                router += 1
+            while front < len(entries) and self.left(entries[front][1], lease):
+                front += 1
             for k, job in enumerate(lease.jobs):
                 if (
                     job.enqueue is not None
@@ -476,7 +476,7 @@ class GroupOracle(Oracle):
                     self.bad("uncommitted", "%r holds it before its commit was sent" % lease, job)
                 if job not in place or self.moved(job, lease):
                     continue
-                for i in range(router, place[job]):
+                for i in range(front, place[job]):
                     b = entries[i][1]
                     if (b not in started or job in started) and self.overlap(b, job):
                         continue
@@ -488,7 +488,7 @@ class GroupOracle(Oracle):
                         )
                         break
             if prev:
-                self.check_router(prev, lease)
+                self.check_front(prev, lease)
             if lease.status == "c":
                 prev = lease
                 started.update(lease.jobs)
@@ -514,7 +514,7 @@ class GroupOracle(Oracle):
             else "commit_order"
         )
 
-    def check_router(self, prev, lease):
+    def check_front(self, prev, lease):
         """Checks that released jobs are claimed first, in their original order."""
         rest = [b for b in prev.jobs if not self.left(b, lease) and not self.moved(b, lease)]
         found = [
