@@ -566,7 +566,7 @@ def main():
         nargs="?",
         default="",
         const="",
-        help="names, with commas between them: " + ",".join(FAULTS),
+        help="comma-separated list of faults to inject: " + ",".join(FAULTS),
     )
     p.add_argument("--old-server", action="store_true")
     p.add_argument("--tools", action="store_true")
@@ -576,9 +576,9 @@ def main():
     p.add_argument("--workers", type=int, default=4)
     p.add_argument("--producers", type=int, default=2)
     p.add_argument(
-        "--pace", type=float, default=80, help="jobs per second that are put in, on the average"
+        "--pace", type=float, default=80, help="average enqueue rate, in jobs per second"
     )
-    p.add_argument("--judge", help="the directory of a round")
+    p.add_argument("--judge", help="rerun the oracle on the round saved in this directory")
     for name in ("journal", "log", "disks"):
         p.add_argument("--" + name, required=True, help=argparse.SUPPRESS)
     args = p.parse_args()

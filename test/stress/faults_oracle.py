@@ -101,7 +101,7 @@ class FaultOracle(GroupOracle):
             if x.key in self.state.markers:
                 self.bad(
                     "branch",
-                    "%s was committed %.3f s after the standby was cut off, and its marker row is there"
+                    "%s committed %.3f s after replication stopped, but survived the failover"
                     % (x.key, (x.fin or x.t0) - fork["hi"]),
                 )
             for c in x.calls:
@@ -148,7 +148,7 @@ class FaultOracle(GroupOracle):
         if where in ("history", "dead", "job"):
             self.bad(
                 "branch",
-                "%s shows job %s (%s), which the standby had not received, or its id was given twice"
+                "%s contains job %s (%s), which was never replicated; was its ID reused?"
                 % (where, job_id, u),
             )
         return Job(u)
@@ -157,7 +157,7 @@ class FaultOracle(GroupOracle):
         super().check_tokens()
         for token in self.gone_tokens & set(self.by_token):
             self.bad(
-                "token_twice", "token %d was given before the failover, and again after it" % token
+                "token_twice", "token %d was issued both before and after the failover" % token
             )
 
     # -- restarts ------------------------------------------------------------
@@ -223,20 +223,20 @@ class FaultOracle(GroupOracle):
         if rows > 1:
             self.bad(
                 "twice",
-                "%d rows in history, %d dead, %s live"
+                "stored more than once (history rows: %d, dead rows: %d, live: %s)"
                 % (len(job.history), len(job.dead), job.live),
                 job,
             )
         elif job.live:
-            self.bad("unfinished", "still there after the queue was drained", job)
+            self.bad("unfinished", "still unfinished after the queue was drained", job)
         elif not rows and not any(not c.answered or c.result for c in job.deletes):
-            self.bad("lost", "enqueued by %r, and gone" % job.enqueue, job)
+            self.bad("lost", "enqueued by %r, but missing from the database" % job.enqueue, job)
         completed = any(h["state"] == "c" for h in job.history)
         self.counts["handled"] += completed
         if written != completed and (rows or written > 1):
             self.bad(
                 "inside",
-                "its handler wrote %d rows, and it is %s"
+                "the handler committed %d rows, but the job is %s"
                 % (written, "completed" if completed else "not completed"),
                 job,
             )
@@ -244,10 +244,14 @@ class FaultOracle(GroupOracle):
     def check_ticks(self):
         for (before, _), (second, jobs) in zip([(None, 0)] + self.state.ticks, self.state.ticks):
             if jobs != 1:
-                self.bad("schedule", "second %d has %d jobs" % (second, jobs))
+                self.bad(
+                    "schedule",
+                    "the run scheduled for second %d created %d jobs, expected 1" % (second, jobs),
+                )
             if before is not None and second != before + 1:
                 self.bad(
-                    "schedule", "no job for the %d seconds after %d" % (second - before - 1, before)
+                    "schedule",
+                    "%d scheduled runs are missing after second %d" % (second - before - 1, before),
                 )
         self.counts["jobs of the schedule"] = len(self.state.ticks)
 
@@ -292,7 +296,10 @@ class FaultOracle(GroupOracle):
             for a, b in pairwise(same):
                 if a.enqueue.end < b.enqueue.t0 and b.enqueue.t1 < self.first_end(a):
                     self.bad(
-                        "unique", "%r made another job with its key while it lived" % b.enqueue, a
+                        "unique",
+                        "%r inserted a job with the same unique key before this job finished"
+                        % b.enqueue,
+                        a,
                     )
         for c in self.duplicates:
             job = self.by_id.get(c.result)
@@ -300,14 +307,19 @@ class FaultOracle(GroupOracle):
                 if c.result not in self.gone:
                     self.bad(
                         "unique",
-                        "%r says that job %s has the key, which it has not" % (c, c.result),
+                        "%r reported a duplicate of job %s, which does not have that unique key"
+                        % (c, c.result),
                         job,
                     )
                 continue
             self.counts["duplicates"] += 1
             ends = [a.call.end for a in job.acts if a.kind == "complete" and a.sure]
             if ends and min(ends) < c.t0:
-                self.bad("unique", "%r says that it has the key, but it was complete" % c, job)
+                self.bad(
+                    "unique",
+                    "%r reported a duplicate of this job, which had already completed" % c,
+                    job,
+                )
 
     def check_dependencies(self):
         for job in self.by_u.values():
@@ -324,7 +336,7 @@ class FaultOracle(GroupOracle):
                     continue
                 self.counts["dependencies"] += 1
                 if first < self.first_end(o):
-                    self.bad("dependency", "it started before %r had ended" % o, job)
+                    self.bad("dependency", "started before its dependency %r had finished" % o, job)
 
     def check_limits(self):
         events = defaultdict(list)
@@ -355,4 +367,9 @@ class FaultOracle(GroupOracle):
                 running += change
                 self.counts["most at once"] = max(running, self.counts["most at once"])
                 if running > self.state.concurrency[queue]:
-                    self.bad("limit", "%d jobs of %s run at the same time" % (running, queue), job)
+                    self.bad(
+                        "limit",
+                        "%d jobs ran concurrently in queue %s, exceeding its limit"
+                        % (running, queue),
+                        job,
+                    )

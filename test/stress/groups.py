@@ -274,25 +274,30 @@ def main():
     p.add_argument("--workers", type=int, default=8)
     p.add_argument("--producers", type=int, default=3)
     p.add_argument(
-        "--pace", type=float, default=200, help="jobs per second that are put in, on the average"
+        "--pace", type=float, default=200, help="average enqueue rate, in jobs per second"
     )
     p.add_argument(
-        "--backlog", type=int, default=1500, help="producers wait for the workers above this"
+        "--backlog",
+        type=int,
+        default=1500,
+        help="pause the producers while the backlog exceeds this many jobs",
     )
     p.add_argument(
-        "--crashes", type=int, help="kill -9 of server processes; 3, or one for every 20 seconds"
+        "--crashes",
+        type=int,
+        help="number of server crashes (default: 3, or one every 20 s with --seconds)",
     )
     p.add_argument(
         "--scheduler-harm",
         choices=("auto", "on", "off"),
         default="auto",
-        help="terminate jobq processes; auto: one seed in three",
+        help="terminate jobq's background processes (auto: on for a third of all seeds)",
     )
     p.add_argument(
         "--rescan",
         choices=("auto", "on", "off"),
         default="auto",
-        help="off: without the scan for forgotten tickets; auto: off for one seed in four",
+        help="periodically rescan for missed tickets (auto: off for a quarter of all seeds)",
     )
     p.add_argument("--journal", required=True, help=argparse.SUPPRESS)
     p.add_argument("--log", required=True, help=argparse.SUPPRESS)

@@ -43,7 +43,7 @@ class Lease:
         self.next = None  # the group's next committed lease
 
     def __repr__(self):
-        return "lease %d (%r) of %s" % (self.token, self.call, list(self.ids))
+        return "lease %d (%r, jobs %s)" % (self.token, self.call, list(self.ids))
 
 
 class GroupOracle(Oracle):
@@ -141,20 +141,22 @@ class GroupOracle(Oracle):
                 if len(keys) > 1:
                     self.bad(
                         "lease_mix",
-                        "%r: token %d holds jobs of %s" % (c, token, sorted(map(repr, keys))),
+                        "%r returned token %d for jobs in different groups: %s"
+                        % (c, token, sorted(map(repr, keys))),
                     )
         for job in self.by_id.values():
             if job.id in self.state.group_of and self.state.group_of[job.id] != job.group:
                 self.bad(
                     "payload",
-                    "history or dead shows group %r, not %r"
-                    % (self.state.group_of[job.id], job.group),
+                    "recorded group is %r, expected %r" % (self.state.group_of[job.id], job.group),
                     job,
                 )
             for d in job.deliveries:
                 if d.group != job.group:
                     self.bad(
-                        "payload", "%r says group %r, not %r" % (d.call, d.group, job.group), job
+                        "payload",
+                        "%r returned group %r, expected %r" % (d.call, d.group, job.group),
+                        job,
                     )
         for token, ds in self.by_token.items():
             if ds[0].group is None:
@@ -382,7 +384,8 @@ class GroupOracle(Oracle):
         if a.kind == "complete" and done and any(h["state"] == "c" for h in job.history):
             self.bad(
                 "false_refusal",
-                "%r was refused, but %r completed it and history knows" % (a.call, done[0].call),
+                "%r was rejected, but should have reported that %r had already completed the job"
+                % (a.call, done[0].call),
                 job,
             )
         inside = d.call.xact is a.call.xact and (d.call.undone is None or d.call.undone > a.call.t1)
@@ -406,7 +409,7 @@ class GroupOracle(Oracle):
         if a.call.t1 < end - TOLERANCE:
             self.bad(
                 "false_refusal",
-                "%r was refused %.3f s before its lease ended" % (a.call, end - a.call.t1),
+                "%r was rejected %.3f s before its lease expired" % (a.call, end - a.call.t1),
                 job,
             )
 
@@ -429,14 +432,18 @@ class GroupOracle(Oracle):
         prev, highest = None, None
         for lease in sorted(leases, key=lambda lease: lease.call.t0):
             if highest and highest.call.t1 < lease.call.t0 and highest.token > lease.token:
-                self.bad("token_order", "%r after %r" % (lease, highest), lease.jobs[0])
+                self.bad(
+                    "token_order",
+                    "%r was granted after %r, but has a lower token" % (lease, highest),
+                    lease.jobs[0],
+                )
             if highest is None or lease.token > highest.token:
                 highest = lease
         for lease in leases:
             if prev and not self.may_be_over(prev, lease.call.t1):
                 self.bad(
                     "two_leases",
-                    "%r while %r was live, %.3f s before its end"
+                    "%r was granted while %r was still valid for %.3f s"
                     % (lease, prev, self.lease_end(prev.token, lease.call.t1) - lease.call.t1),
                     lease.jobs[0],
                 )
@@ -455,7 +462,7 @@ class GroupOracle(Oracle):
                 ):
                     self.bad(
                         "two_leases",
-                        "%r while the transaction of %r was open" % (lease, held),
+                        "%r was granted while an open transaction held %r" % (lease, held),
                         lease.jobs[0],
                     )
 
@@ -473,7 +480,9 @@ class GroupOracle(Oracle):
                     and job.enqueue.xact.fin is not None
                     and lease.call.t1 < job.enqueue.xact.fin
                 ):
-                    self.bad("uncommitted", "%r holds it before its commit was sent" % lease, job)
+                    self.bad(
+                        "uncommitted", "%r claimed the job before it was committed" % lease, job
+                    )
                 if job not in place or self.moved(job, lease):
                     continue
                 for i in range(front, place[job]):
@@ -483,7 +492,8 @@ class GroupOracle(Oracle):
                     if b not in lease.jobs[:k] and not self.left(b, lease):
                         self.bad(
                             self.kind_of_disorder(lease, b, job, place, started),
-                            "%r starts it, but %r stands before it" % (lease, b),
+                            "%r claimed the job, although %r is ahead of it in the group"
+                            % (lease, b),
                             job,
                         )
                         break
@@ -524,7 +534,7 @@ class GroupOracle(Oracle):
             if b is not j:
                 self.bad(
                     "place",
-                    "%r starts it, but %r was released by %r and comes first" % (lease, b, prev),
+                    "%r claimed the job ahead of %r, which %r had released" % (lease, b, prev),
                     j,
                 )
                 return
@@ -551,11 +561,15 @@ class GroupOracle(Oracle):
             ):
                 continue  # a repeat of an earlier completion
             if after and after.call.end < a.call.t0:
-                self.bad("stale_accepted", "%r was accepted after %r" % (a.call, after), job)
+                self.bad(
+                    "stale_accepted",
+                    "%r was accepted after the newer %r was granted" % (a.call, after),
+                    job,
+                )
             elif after and a.kind in ENDS and (a.call.xact.fin or a.call.t0) >= after.call.t1:
                 self.bad(
                     "stale_accepted",
-                    "%r was committed after %r had been answered" % (a.call, after),
+                    "%r committed after the newer %r was granted" % (a.call, after),
                     job,
                 )
             if (
@@ -566,7 +580,7 @@ class GroupOracle(Oracle):
             ):
                 self.bad(
                     "stale_accepted",
-                    "%r was accepted after %r had ended the lease" % (a.call, ended.call),
+                    "%r was accepted after %r had released the lease" % (a.call, ended.call),
                     job,
                 )
             if a.kind in ENDS and a.outcome in ("yes", "yes?"):
@@ -610,7 +624,8 @@ class GroupOracle(Oracle):
                 continue
             self.bad(
                 "out_of_order",
-                "%r was accepted, but %r comes before it in %r" % (a.call, b, lease),
+                "%r was accepted, although the unfinished %r comes first in %r"
+                % (a.call, b, lease),
                 lease.jobs[i],
             )
             return
@@ -620,7 +635,7 @@ class GroupOracle(Oracle):
         if after and after.call.end < a.call.t0:
             self.bad(
                 "wrong_refusal",
-                "%r was told that it is out of order, but its lease was lost to %r"
+                "%r was rejected as out of order instead of stale, after %r replaced its lease"
                 % (a.call, after),
                 lease.jobs[i],
             )
@@ -647,7 +662,7 @@ class GroupOracle(Oracle):
                 return
         self.bad(
             "false_refusal",
-            "%r was told that it is out of order, but all before it are done" % a.call,
+            "%r was rejected as out of order, although all earlier jobs had completed" % a.call,
             lease.jobs[i],
         )
 
@@ -668,7 +683,8 @@ class GroupOracle(Oracle):
         if after.call.t1 < due - TOLERANCE and not any(c.end > lease.call.t0 for c in calls):
             self.bad(
                 "early",
-                "%r came %.3f s before %r allowed it" % (after, due - after.call.t1, a.call),
+                "%r was granted %.3f s before the delay set by %r had elapsed"
+                % (after, due - after.call.t1, a.call),
                 job,
             )
 
@@ -683,7 +699,12 @@ class GroupOracle(Oracle):
             if not any(
                 c.t0 < after.call.t1 and c.end > t and c.error in (None, "lost") for c in calls
             ):
-                self.bad("blocked", "%r, but its death at %.3f blocks the group" % (after, t), job)
+                self.bad(
+                    "blocked",
+                    "%r was granted, although this dead job has blocked the group since %.3f"
+                    % (after, t),
+                    job,
+                )
 
     def deaths(self, group, leases):
         """Yields (time, job, next lease) for each dead job whose group was later leased again."""
@@ -723,7 +744,9 @@ class GroupOracle(Oracle):
             for lease in leases:
                 if lease.call.t0 > p.end and lease.call.t1 < (n.t0 if n else INF):
                     self.bad(
-                        "paused", "%r while its group was paused by %r" % (lease, p), lease.jobs[0]
+                        "paused",
+                        "%r was granted while its group was paused by %r" % (lease, p),
+                        lease.jobs[0],
                     )
 
     def check_rate(self, group, leases):
@@ -737,14 +760,19 @@ class GroupOracle(Oracle):
         last = None
         for lease in leases:
             if len(lease.jobs) > 1:
-                self.bad("rate", "%r holds %d jobs" % (lease, len(lease.jobs)), lease.jobs[0])
+                self.bad(
+                    "rate",
+                    "%r contains %d jobs, but the rate limit allows only one"
+                    % (lease, len(lease.jobs)),
+                    lease.jobs[0],
+                )
             if lease.status != "c" or lease.until >= lease.deadline - TOLERANCE:
                 continue
             start = self.started(lease)
             if last is not None and start - last < gap - 0.002:
                 self.bad(
                     "rate",
-                    "%r starts %.4f s after the one before it, allowed are %.4f"
+                    "%r was granted %.4f s after the previous lease, expected at least %.4f s"
                     % (lease, start - last, gap),
                     lease.jobs[0],
                 )
@@ -766,7 +794,6 @@ class GroupOracle(Oracle):
                 ):
                     self.bad(
                         "refused_changed",
-                        "%r was refused or rolled back, but its error is among the failures"
-                        % a.call,
+                        "%r was rejected or rolled back, but its error was recorded" % a.call,
                         job,
                     )

@@ -219,9 +219,9 @@ class Journals:
                         x.last_sent
                     )  # the session had already died when the stalled client sent COMMIT
             elif there and x.fate == "r":
-                yield x, "rolled back, but its marker row is there"
+                yield x, "rolled back, but its marker row exists"
             elif not there and x.fate == "c":
-                yield x, "committed and acknowledged, but its marker row is gone"
+                yield x, "was acknowledged as committed, but its marker row is missing"
 
     def events_of(self, kind):
         return [e for _, e in self.events if e["k"] == kind]

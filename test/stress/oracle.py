@@ -188,16 +188,19 @@ class Oracle:
             if c.answered:
                 ids = [c.result] if c.function == "enqueue" else [r[0] for r in c.result]
                 if len(ids) != len(us) or any(i is None for i in ids):
-                    self.bad("answer", "%r: %d ids for %d jobs" % (c, len(ids), len(us)))
+                    self.bad(
+                        "answer",
+                        "%r returned invalid IDs (%d IDs for %d jobs)" % (c, len(ids), len(us)),
+                    )
                 if c.function == "enqueue_many" and any(r[1] != "inserted" for r in c.result):
-                    self.bad("answer", "%r: status other than inserted" % c)
+                    self.bad("answer", "%r returned a status other than 'inserted'" % c)
             groups = c.args.get("gs") or [c.args.get("g")] * len(us)
             for rank, (u, i, group) in enumerate(zip(us, ids, groups)):
                 job = self.by_u[u] = Job(u)
                 job.enqueue, job.queue, job.id, job.rank, job.group = c, c.args["q"], i, rank, group
                 if i is not None:
                     if i in self.by_id:
-                        self.bad("id_twice", "also the id of %r" % self.by_id[i], job)
+                        self.bad("id_twice", "has the same ID as %r" % self.by_id[i], job)
                     self.by_id[i] = job
 
     def job_of(self, job_id, u, queue, where):
@@ -209,9 +212,11 @@ class Oracle:
         job = self.by_id.get(job_id)
         if job is not None:
             if job.u != u:
-                self.bad("payload", "%s shows the payload of %s" % (where, u), job)
+                self.bad(
+                    "payload", "%s has the wrong payload, which belongs to %s" % (where, u), job
+                )
             elif job.queue != queue:
-                self.bad("payload", "%s shows it in queue %s" % (where, queue), job)
+                self.bad("payload", "%s has the wrong queue: %s" % (where, queue), job)
             return job
         origin = self.by_u.get(u)
         if origin is not None and self.state.route.get(origin.queue) == queue:
@@ -221,7 +226,7 @@ class Oracle:
             job = origin
         else:
             job = Job(u)
-            self.bad("ghost", "%s shows a job that nobody enqueued, id %s" % (where, job_id), job)
+            self.bad("ghost", "%s contains job %s, which was never enqueued" % (where, job_id), job)
         job.id, job.queue = job_id, queue
         self.by_id[job_id] = job
         return job
@@ -269,7 +274,9 @@ class Oracle:
                 continue
             n = c.args["n"]
             if len(c.result) > n:
-                self.bad("answer", "%r: %d jobs, %d asked for" % (c, len(c.result), n))
+                self.bad(
+                    "answer", "%r returned %d jobs, but max_jobs was %d" % (c, len(c.result), n)
+                )
             durable = c.xact.marker or any(
                 self.waits_for_disk(k) for k in c.xact.calls if k.undone is None
             )
@@ -280,7 +287,7 @@ class Oracle:
                 if d.status == "c" and not durable and self.maybe_lost(c):
                     d.status = "m"
                 if d.id in seen:
-                    self.bad("two_holders", "%r holds job %d twice" % (c, d.id))
+                    self.bad("two_holders", "%r returned job %d twice" % (c, d.id))
                 seen.add(d.id)
                 job = self.job_of(d.id, d.u, c.args["q"], repr(c))
                 job.deliveries.append(d)
@@ -293,7 +300,7 @@ class Oracle:
                 ):
                     self.bad(
                         "durability",
-                        "%r was answered, but the row the caller wrote with it is gone" % c,
+                        "%r committed, but a row written in the same transaction is missing" % c,
                         job,
                     )
         for times in list(self.blind.values()) + list(self.undone.values()):
@@ -349,7 +356,7 @@ class Oracle:
                 elif function in self.ACCEPTED:
                     outcome = self.ACCEPTED[function].get(value)
                     if outcome is None:
-                        self.bad("answer", "%r answered %r" % (c, value))
+                        self.bad("answer", "%r returned unexpected status %r" % (c, value))
                         continue
                 else:
                     outcome = "yes"
@@ -375,14 +382,14 @@ class Oracle:
             return
         answers = dict(c.result)
         if sorted(answers) != sorted(c.args["js"]) or len(c.result) != len(pairs):
-            self.bad("answer", "%r answered for other jobs than it was asked" % c)
+            self.bad("answer", "%r returned job IDs that do not match its arguments" % c)
         for (job, token), result in zip(pairs, results):
             value = answers.get(job)
             outcome = self.ACCEPTED[function].get(
                 value, "no" if value in ("lost", "already") else None
             )
             if outcome is None:
-                self.bad("answer", "%r answered %r for job %s" % (c, value, job))
+                self.bad("answer", "%r returned unexpected status %r for job %s" % (c, value, job))
                 continue
             self.add_act(Act(c, function, job, token, outcome, value, result))
 
@@ -397,7 +404,7 @@ class Oracle:
         elif act.sure:
             self.bad(
                 "stale_accepted",
-                "%r was accepted for job %s, which nobody knows" % (act.call, act.job),
+                "%r was accepted for unknown job %s" % (act.call, act.job),
             )
 
     # -- whole-run rules ------------------------------------------------
@@ -443,7 +450,8 @@ class Oracle:
             rule = "hang" if state == "57014" else "deadlock" if state == "40P01" else "error"
             self.bad(
                 rule,
-                "%s %d times, first %r: %s" % (function, len(calls), calls[0], calls[0].message),
+                "%s failed %d times, first in %r: %s"
+                % (function, len(calls), calls[0], calls[0].message),
                 self.by_id.get(calls[0].args.get("j")),
             )
 
@@ -456,7 +464,7 @@ class Oracle:
             if len({id(d.call) for d in deliveries}) > 1:
                 self.bad(
                     "token_twice",
-                    "token %d was given by %s"
+                    "token %d was returned by multiple calls: %s"
                     % (token, sorted({repr(d.call) for d in deliveries})),
                     self.by_id.get(deliveries[0].id),
                 )
@@ -474,7 +482,7 @@ class Oracle:
             if i and best[i - 1][0] > min(tokens):
                 self.bad(
                     "token_order",
-                    "%r gave token %d after %r had given %d"
+                    "%r returned token %d after %r had returned the higher token %d"
                     % (c, min(tokens), best[i - 1][1], best[i - 1][0]),
                 )
 
@@ -503,7 +511,7 @@ class Oracle:
                     if i >= 0 and c.t1 < windows[i][1]:
                         self.bad(
                             "paused",
-                            "%r took %d jobs while the queue %s was paused"
+                            "%r claimed %d jobs while queue %s was paused"
                             % (c, len(c.result), queue),
                         )
 
@@ -513,7 +521,7 @@ class Oracle:
         fate = "c" if job.enqueue is None else job.enqueue.fate
         if fate == "r":
             if job.seen:
-                self.bad("ghost", "its enqueue was rolled back (%r)" % job.enqueue, job)
+                self.bad("ghost", "exists even though %r was rolled back" % job.enqueue, job)
             self.counts["rolled back"] += 1
             return
         if fate != "c" and not job.seen:
@@ -535,19 +543,27 @@ class Oracle:
             if not limit <= d.max_attempts <= (limit + d.attempt - 1 if limit > 1 else 1):
                 self.bad(
                     "payload",
-                    "%r says max_attempts %s, not %s" % (d.call, d.max_attempts, limit),
+                    "%r returned max_attempts %s, expected %s" % (d.call, d.max_attempts, limit),
                     job,
                 )
             if d.name != a["nm"]:
-                self.bad("payload", "%r says name %r, not %r" % (d.call, d.name, a["nm"]), job)
+                self.bad(
+                    "payload", "%r returned name %r, expected %r" % (d.call, d.name, a["nm"]), job
+                )
             if not job.moves and d.priority != (1000 if a["p"] is None else a["p"]):
                 self.bad(
-                    "payload", "%r says priority %s, not %s" % (d.call, d.priority, a["p"]), job
+                    "payload",
+                    "%r returned priority %s, expected %s" % (d.call, d.priority, a["p"]),
+                    job,
                 )
             if d.until > d.deadline + TOLERANCE:
-                self.bad("deadline", "%r gave a lease beyond the deadline" % d.call, job)
+                self.bad(
+                    "deadline", "%r granted a lease that expires after its deadline" % d.call, job
+                )
             if d.call.xact is job.enqueue.xact:
-                self.bad("own_job", "%r took a job of its own transaction" % d.call, job)
+                self.bad(
+                    "own_job", "%r claimed a job enqueued in the same transaction" % d.call, job
+                )
         if a["d"] and not job.moves and job.deliveries:
             first = min(job.deliveries, key=lambda d: d.call.t1)
             self.check_due(job, job.enqueue.t0 + a["d"], first, "enqueue")
@@ -556,7 +572,8 @@ class Oracle:
         if d.call.t1 < due - TOLERANCE:
             self.bad(
                 "early",
-                "%r came %.3f s before %s allowed it" % (d.call, due - d.call.t1, what),
+                "%r claimed the job %.3f s before the delay set by %s had elapsed"
+                % (d.call, due - d.call.t1, what),
                 job,
             )
 
@@ -601,11 +618,14 @@ class Oracle:
         seen, prev, rolled, maybe, life = set(), None, [], 0, None
         for d in job.deliveries:
             if d.token in seen:
-                self.bad("token_twice", "token %d twice for this job" % d.token, job)
+                self.bad("token_twice", "delivered twice with token %d" % d.token, job)
             seen.add(d.token)
             if not 1 <= d.attempt <= d.max_attempts:
                 self.bad(
-                    "attempts", "%r: attempt %d of %d" % (d.call, d.attempt, d.max_attempts), job
+                    "attempts",
+                    "%r returned attempt %d, outside the range 1 to %d"
+                    % (d.call, d.attempt, d.max_attempts),
+                    job,
                 )
             lo, hi, since = 1, 1, job.enqueue.t0 if job.enqueue else 0
             if prev:
@@ -630,7 +650,7 @@ class Oracle:
             if not lo <= d.attempt <= hi:
                 self.bad(
                     "attempts",
-                    "%r: attempt %d, expected %d to %d" % (d.call, d.attempt, lo, hi),
+                    "%r returned attempt %d, expected %d to %d" % (d.call, d.attempt, lo, hi),
                     job,
                 )
             if prev and not self.reborn(job, prev, d):
@@ -669,7 +689,8 @@ class Oracle:
         if not least <= used <= most:
             self.bad(
                 "attempts",
-                "%r: %d attempts are used up, expected %d to %d" % (d.call, used, least, most),
+                "%r shows %d attempts consumed since the previous delivery, expected %d to %d"
+                % (d.call, used, least, most),
                 job,
             )
 
@@ -704,7 +725,7 @@ class Oracle:
         if early and not any(a.call.t0 < d.call.t1 for a in ends):
             self.bad(
                 "two_holders",
-                "%r took it %.3f s before the lease of %r (token %d) ended"
+                "%r claimed the job %.3f s before the lease from %r (token %d) expired"
                 % (
                     d.call,
                     self.lease_end(prev.token, d.call.t1) - d.call.t1,
@@ -727,7 +748,11 @@ class Oracle:
                 continue
             for d in job.deliveries:
                 if d.call.xact is not r.call.xact and d.call.t0 > r.call.t1 and d.call.t1 < free:
-                    self.bad("two_holders", "%r took it while %r was open" % (d.call, r.call), job)
+                    self.bad(
+                        "two_holders",
+                        "%r claimed the job while %r held an uncommitted claim" % (d.call, r.call),
+                        job,
+                    )
 
     def check_acts(self, job):
         delivered = {d.token: d for d in job.deliveries}
@@ -738,14 +763,16 @@ class Oracle:
                 if d is None:
                     self.bad(
                         "stale_accepted",
-                        "%r with a token (%s) that nobody got for this job" % (a.call, a.token),
+                        "%r was accepted with token %s, which was never issued for this job"
+                        % (a.call, a.token),
                         job,
                     )
                     continue
                 if d.status == "r":
                     self.bad(
                         "stale_accepted",
-                        "%r with a token (%s) that was rolled back" % (a.call, a.token),
+                        "%r was accepted with token %s, whose claim was rolled back"
+                        % (a.call, a.token),
                         job,
                     )
                 for later in sure_deliveries:
@@ -754,7 +781,7 @@ class Oracle:
                     ):
                         self.bad(
                             "stale_accepted",
-                            "%r with token %s, but %r gave token %s"
+                            "%r was accepted with token %s, although %r issued the newer token %s"
                             % (a.call, a.token, later.call, later.token),
                             job,
                         )
@@ -769,7 +796,7 @@ class Oracle:
                     ):
                         self.bad(
                             "stale_accepted",
-                            "%r was accepted after %r had ended this lease" % (a.call, e.call),
+                            "%r was accepted after %r had released the lease" % (a.call, e.call),
                             job,
                         )
             elif a.outcome == "no" and d is not None:
@@ -780,7 +807,11 @@ class Oracle:
                     for e in self.acts_on(job, a.token, ("complete",))
                     if e is not a
                 ):
-                    self.bad("false_already", "%r says that it was completed before" % a.call, job)
+                    self.bad(
+                        "false_already",
+                        "%r wrongly reported the job as already completed" % a.call,
+                        job,
+                    )
 
     def check_refusal(self, job, a, d):
         """Checks that the server didn't reject a token that was still valid."""
@@ -792,7 +823,8 @@ class Oracle:
         if a.kind == "complete" and done and any(h["state"] == "c" for h in job.history):
             self.bad(
                 "false_refusal",
-                "%r was refused, but %r completed it and history knows" % (a.call, done[0].call),
+                "%r was rejected, but should have reported that %r had already completed the job"
+                % (a.call, done[0].call),
                 job,
             )
         inside = d.call.xact is a.call.xact and (d.call.undone is None or d.call.undone > a.call.t1)
@@ -812,7 +844,7 @@ class Oracle:
         if a.call.t1 < end - TOLERANCE:
             self.bad(
                 "false_refusal",
-                "%r was refused %.3f s before its lease ended" % (a.call, end - a.call.t1),
+                "%r was rejected %.3f s before its lease expired" % (a.call, end - a.call.t1),
                 job,
             )
         elif (
@@ -821,7 +853,12 @@ class Oracle:
             and self.untouched(job, d, a.call)
             and not self.may_have_timed_out(d, a.call)
         ):
-            self.bad("false_refusal", "%r was late, but the job still waited" % a.call, job)
+            self.bad(
+                "false_refusal",
+                "%r was rejected after lease expiry, although the job had not been claimed again"
+                % a.call,
+                job,
+            )
 
     def may_have_timed_out(self, d, call):
         """Returns whether the job may have timed out, rather than crashed, before the call.
@@ -867,28 +904,46 @@ class Oracle:
 
         # The job must have finished exactly once.
         if job.live:
-            self.bad("unfinished", "still there after the queue was drained", job)
+            self.bad("unfinished", "still unfinished after the queue was drained", job)
         if rows + job.live > 1:
             self.bad(
                 "twice",
-                "%d rows in history, %d dead, %s live"
+                "stored more than once (history rows: %d, dead rows: %d, live: %s)"
                 % (len(job.history), len(job.dead), job.live),
                 job,
             )
         if len([a for a in sure if a.outcome == "yes"]) > 1 or len({a.token for a in sure}) > 1:
-            self.bad("double_end", "completed by %s" % ", ".join(repr(a.call) for a in sure), job)
+            self.bad(
+                "double_end",
+                "completed more than once, by %s" % ", ".join(repr(a.call) for a in sure),
+                job,
+            )
         if sure and deaths:
             self.bad(
-                "double_end", "completed by %r, dead by %r" % (sure[0].call, deaths[0].call), job
+                "double_end",
+                "completed by %r, but also marked dead by %r" % (sure[0].call, deaths[0].call),
+                job,
             )
         if len(routed) > 1 and job.id not in self.state.redriven:
-            self.bad("twice", "%d reports in %s" % (len(routed), routed[0].queue), job)
+            self.bad(
+                "twice",
+                "reported %d times in dead-letter queue %s" % (len(routed), routed[0].queue),
+                job,
+            )
         # A job that is dead after lease expiry can still complete late, but its history then
         # includes that failure.
         if routed and any(not h["failures"] for h in job.history):
-            self.bad("double_end", "never failed, but job %s reports it" % routed[0].id, job)
+            self.bad(
+                "double_end",
+                "never failed, but dead-letter job %s was created for it" % routed[0].id,
+                job,
+            )
         if job.dead and job.queue in self.state.route and not routed:
-            self.bad("lost", "dead, but not reported in %s" % self.state.route[job.queue], job)
+            self.bad(
+                "lost",
+                "dead, but not reported in dead-letter queue %s" % self.state.route[job.queue],
+                job,
+            )
         self.counts["routed"] += len(routed)
 
         # The job must not be lost.
@@ -904,8 +959,12 @@ class Oracle:
             else:
                 self.bad(
                     "lost",
-                    "%s, and gone"
-                    % ("enqueued by %r" % job.enqueue if job.enqueue else "made as a dead letter"),
+                    "%s, but missing from the database"
+                    % (
+                        "enqueued by %r" % job.enqueue
+                        if job.enqueue
+                        else "created as a dead letter"
+                    ),
                     job,
                 )
             if (
@@ -933,18 +992,23 @@ class Oracle:
             if sure:
                 self.bad(
                     "wrong_end",
-                    "completed by %r, but a dead letter (%s)" % (sure[0].call, row["reason"]),
+                    "completed by %r, but recorded as dead (%s)" % (sure[0].call, row["reason"]),
                     job,
                 )
             self.check_failures(job, row)
             if died_without_call(row) and deaths:
                 self.bad(
                     "wrong_end",
-                    "dead by %r, but the reason says %s" % (deaths[0].call, row["reason"]),
+                    "marked dead by %r, but recorded as a crash or timeout (reason %s)"
+                    % (deaths[0].call, row["reason"]),
                     job,
                 )
             if row["reason"] == "crashed" and row["attempt"] < MAX_CRASHES:
-                self.bad("wrong_end", "dead of crashes in attempt %d" % row["attempt"], job)
+                self.bad(
+                    "wrong_end",
+                    "marked dead for repeated crashes after only %d attempts" % row["attempt"],
+                    job,
+                )
             if row["reason"] == "claim_rolled_back":
                 tries = [d for d in job.deliveries if d.status != "c"]
                 since = job.enqueue.t0 if job.enqueue else 0
@@ -958,7 +1022,7 @@ class Oracle:
                 ):
                     self.bad(
                         "wrong_end",
-                        "dead because claims were rolled back, but only %d were" % len(tries),
+                        "marked dead after only %d rolled-back claims" % len(tries),
                         job,
                     )
             if (
@@ -966,10 +1030,16 @@ class Oracle:
                 and not died_without_call(row)
                 and not any(a.kind == "fail" and a.possible for a in job.acts)
             ):
-                self.bad("wrong_end", "dead by %s, but nobody failed it" % row["reason"], job)
+                self.bad(
+                    "wrong_end",
+                    "dead with reason %s, but no fail() call was accepted" % row["reason"],
+                    job,
+                )
         if deaths and not (job.dead or deleted):
             self.bad(
-                "wrong_end", "%r answered dead, but there is no dead letter" % deaths[0].call, job
+                "wrong_end",
+                "%r reported the job as dead, but it has no dead_letter row" % deaths[0].call,
+                job,
             )
         self.check_after(job, sure, deaths)
 
@@ -994,34 +1064,51 @@ class Oracle:
         if h["progress"] is not None or not any(
             f.get("attempt") == h["attempt"] for f in h["failures"] or []
         ):
-            self.bad("history", "progress %r, not %r" % (h["progress"], last.args["v"]), job)
+            self.bad(
+                "history",
+                "recorded progress is %r, expected %r" % (h["progress"], last.args["v"]),
+                job,
+            )
 
     def check_history(self, job, h, sure, possible, asked, deaths):
         if h["state"] == "c":
             makers = [a for a in possible if a.token == h["token"]]
             if not makers:
-                self.bad("wrong_end", "completed with token %s, which nobody did" % h["token"], job)
+                self.bad(
+                    "wrong_end",
+                    "recorded as completed with token %s, but no such call was accepted"
+                    % h["token"],
+                    job,
+                )
             if sure and h["token"] != sure[0].token:
                 self.bad(
                     "wrong_end",
-                    "completed with token %s, but %r was accepted" % (h["token"], sure[0].call),
+                    "recorded as completed with token %s, but %r was accepted with another token"
+                    % (h["token"], sure[0].call),
                     job,
                 )
             if makers and h["result"] not in [a.result for a in makers]:
-                self.bad("history", "result %r, not %r" % (h["result"], makers[0].result), job)
+                self.bad(
+                    "history",
+                    "recorded result is %r, expected %r" % (h["result"], makers[0].result),
+                    job,
+                )
             if len(makers) == 1:
                 self.check_progress(job, h, makers[0].call)
         elif h["state"] == "x":
             if sure:
-                self.bad("wrong_end", "completed by %r, but cancelled" % sure[0].call, job)
+                self.bad(
+                    "wrong_end", "completed by %r, but recorded as cancelled" % sure[0].call, job
+                )
             if not asked:
-                self.bad("wrong_end", "cancelled, but nobody asked for it", job)
+                self.bad("wrong_end", "cancelled without a cancellation request", job)
         else:
-            self.bad("wrong_end", "state %r" % h["state"], job)
+            self.bad("wrong_end", "unexpected final state %r" % h["state"], job)
         if deaths:
             self.bad(
                 "wrong_end",
-                "%r answered dead, but it is in history as %r" % (deaths[0].call, h["state"]),
+                "%r reported the job as dead, but its history row has state %r"
+                % (deaths[0].call, h["state"]),
                 job,
             )
         for d in job.deliveries:
@@ -1030,11 +1117,15 @@ class Oracle:
                     h["state"] == "x" and h["attempt"] == d.attempt - 1 and self.may_not_count(d)
                 ):
                     self.bad(
-                        "history", "attempt %d, delivered as %d" % (h["attempt"], d.attempt), job
+                        "history",
+                        "recorded attempt is %d, expected %d" % (h["attempt"], d.attempt),
+                        job,
                     )
                 if d.call.client != h["worker"]:
                     self.bad(
-                        "history", "worker %r, delivered to %s" % (h["worker"], d.call.client), job
+                        "history",
+                        "recorded worker is %r, expected %s" % (h["worker"], d.call.client),
+                        job,
                     )
         self.check_failures(job, h)
 
@@ -1055,7 +1146,7 @@ class Oracle:
                 and error
                 and error not in text
             ):
-                self.bad("history", "the error %r is not among its failures" % error, job)
+                self.bad("history", "error %r is missing from the recorded failures" % error, job)
 
     def check_after(self, job, sure, deaths):
         """Checks that the job isn't delivered after it finished or was canceled or deleted."""
@@ -1075,7 +1166,11 @@ class Oracle:
         end, call = min(over, key=lambda e: e[0])
         for d in job.deliveries:
             if d.call.t0 > end:
-                self.bad("after_end", "%r took it after %r" % (d.call, call), job)
+                self.bad(
+                    "after_end",
+                    "%r claimed the job after %r had finished or removed it" % (d.call, call),
+                    job,
+                )
 
     # -- effects and purges ----------------------------------------------
 
@@ -1093,16 +1188,23 @@ class Oracle:
             job = self.by_id.get(job_id)
             if sorted(there[job_id]) != sorted(expected[job_id]):
                 self.bad(
-                    "effect", "effects %s, expected %s" % (there[job_id], expected[job_id]), job
+                    "effect",
+                    "committed side effects are %s, expected %s"
+                    % (there[job_id], expected[job_id]),
+                    job,
                 )
             if len(there[job_id]) > 1:
-                self.bad("effect", "%d effects: %s" % (len(there[job_id]), there[job_id]), job)
+                self.bad(
+                    "effect",
+                    "side effect was committed %d times: %s" % (len(there[job_id]), there[job_id]),
+                    job,
+                )
             for h in job.history if job else ():
                 for token, key in there[job_id]:
                     if h["state"] != "c" or h["token"] != token:
                         self.bad(
                             "effect",
-                            "effect of token %s (%s), but %s with token %s"
+                            "side effect has token %s (%s), but history has state %s and token %s"
                             % (token, key, h["state"], h["token"]),
                             job,
                         )
@@ -1116,22 +1218,24 @@ class Oracle:
         if gone > told and not unknown:
             self.bad(
                 "lost",
-                "%d jobs of purged queues are gone, purge_queue deleted only %d" % (gone, told),
+                "%d jobs are missing from purged queues, but purge_queue() deleted only %d"
+                % (gone, told),
             )
         if told > gone + perhaps:
             self.bad(
                 "answer",
-                "purge_queue says %d, only %d to %d jobs are gone" % (told, gone, gone + perhaps),
+                "purge_queue() reported %d deleted jobs, expected %d to %d"
+                % (told, gone, gone + perhaps),
             )
         named = [j for c in self.j.calls if c.function == "run_dead" for j in c.result or ()]
         self.counts["redriven by run_now"] = len(named)
         if len(set(named) & set(self.state.redriven)) != len(named):
-            self.bad("answer", "run_now has redriven a job twice, or one that was no dead letter")
+            self.bad("answer", "run_now() redrove the same job twice, or a job that was not dead")
         told = len(named) + sum(c.result or 0 for c in self.j.calls if c.function == "redrive")
         if told != len(self.state.redriven):
             self.bad(
                 "answer",
-                "redrive and run_now say %d in all, there were %d dead letters"
+                "redrive() and run_now() reported %d redriven jobs in total, expected %d"
                 % (told, len(self.state.redriven)),
             )
 

@@ -1,24 +1,37 @@
 #!/bin/bash
-# The stress test on a private server: clients and server processes are killed, connections cut, transactions rolled back,
-# tokens forged; at the end an oracle accounts for every job. Exit status 0: no violation.
+# Runs a stress test on a temporary server. The test kills clients and server processes, drops
+# connections, rolls back transactions and forges tokens. An oracle then checks what happened to
+# every job. Exits with status 0 if no guarantee was violated.
 #
-#	test/stress/run.sh                    the short form: 15,000 jobs
-#	test/stress/run.sh --soak             the long form; also with --groups, --order and --workflows
-#	test/stress/run.sh --seed 42          the same random decisions as another run with this seed
-#	test/stress/run.sh --self-test        does the oracle find what is wrong in fabricated runs? needs no server
-#	test/stress/run.sh --groups           ordered groups: 6,000 jobs; see groups.py for its other options
-#	test/stress/run.sh --order            the order of a few groups with 32 producers: 10,000 jobs, or --jobs N
-#	test/stress/run.sh --faults           the fault soak: an hour; --seconds 60 for a minute; see faults.py for its other options
-#	test/stress/run.sh --old-server       its load, while rows are frozen and transaction ids wrap around
-#	test/stress/run.sh --tools            its load, beside the tools of a DBA
-#	test/stress/run.sh --workflows        300 workflows, while a standby takes over
-#	test/stress/run.sh --pauses           processes pause in the middle of row locks and updates: five minutes, or --seconds S
-#	test/stress/run.sh --judge DIRECTORY  asks the oracle again about a round of it whose journals were kept
-#	also: --workers 8 --producers 3 --pace 700 --crashes 3 --hammer 20000 --seconds S --scheduler-harm auto|on|off
-#	      --rescan auto|on|off
-#	      --flush MS                      each flush of the WAL takes so many milliseconds more, as on a cloud disk
+# Usage: test/stress/run.sh [MODE] [OPTION]...
 #
-# After a violation the server's directory with the journals of all clients is kept and named.
+# Modes (the default is a general test with 15,000 jobs):
+#   --groups      test ordered groups with 6,000 jobs; see groups.py for more options
+#   --order       test group ordering with 32 producers and 10,000 jobs
+#   --faults      inject faults for an hour; see faults.py for more options
+#   --old-server  run the --faults workload during freezing and transaction ID wraparound
+#   --tools       run the --faults workload alongside database administration tools
+#   --workflows   run 300 workflows while failing over to a standby
+#   --pauses      inject delays into row locking and updates for five minutes
+#   --judge DIR   rerun the oracle on the saved journals from a --faults round
+#   --self-test   check that the oracles detect violations in fabricated runs (needs no server)
+#
+# Options (not every mode accepts all of them):
+#   --soak         run a long version of the default test, --groups, --order or --workflows
+#   --seed N       random seed, to repeat an earlier run's random choices
+#   --jobs N       number of jobs
+#   --seconds N    test duration
+#   --workers N    number of workers
+#   --producers N  number of producers
+#   --pace N       average enqueue rate, in jobs per second
+#   --crashes N    number of server crashes
+#   --hammer N     number of transactions for hammer.py to run before the main test
+#   --flush MS     delay each WAL flush by MS milliseconds, to simulate cloud storage
+#   --scheduler-harm auto|on|off  terminate jobq's background processes
+#   --rescan auto|on|off          periodically rescan for missed tickets
+#
+# If the test fails, it keeps the server directory, including the client journals, and prints its
+# path.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../scripts/lib/server.sh"
@@ -60,7 +73,7 @@ done
 	*) jobq_die 'this test has no --soak; choose its duration with --seconds' ;;
 esac
 
-"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run scripts/install-deps.sh test first"
+"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "python3-psycopg2 is not installed; run scripts/install-deps.sh test first"
 
 # The fault soak takes an hour, so run it at low priority unless the caller has already used nice.
 [[ $* != *--faults* ]] || [ "$(nice)" != 0 ] || renice -n 19 -p $$ >/dev/null
@@ -72,7 +85,7 @@ if [ $script = faults.py ] || [ $script = workflows.py ]; then
 		mkdir "$JOBQ_TMP/disk$n"
 		chown "$JOBQ_OS_USER" "$JOBQ_TMP/disk$n"
 		mount -t tmpfs -o "size=500m,mode=700,uid=$(id -u "$JOBQ_OS_USER")" jobq "$JOBQ_TMP/disk$n" ||
-			echo "no small disk can be mounted here (it takes root), so none gets full"
+			echo "could not mount a tmpfs (requires root), so disk-full faults will be skipped"
 	done
 	JOBQ_DISK=$JOBQ_TMP/disk0
 	more+=(min_wal_size=32MB max_wal_size=64MB wal_keep_size=64MB wal_recycle=off shared_buffers=32MB wal_retrieve_retry_interval=100ms

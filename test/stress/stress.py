@@ -735,33 +735,36 @@ def main():
     p.add_argument("--workers", type=int, default=8)
     p.add_argument("--producers", type=int, default=3)
     p.add_argument(
-        "--pace", type=float, default=700, help="jobs per second that are put in, on the average"
+        "--pace", type=float, default=700, help="average enqueue rate, in jobs per second"
     )
     p.add_argument(
         "--crashes",
         type=int,
-        help="kill -9 of server processes; as many as the jobs ask for: 3 and more",
+        help="number of server crashes (default: 3, plus one per 50,000 jobs)",
     )
     p.add_argument(
         "--hammer",
         type=int,
         default=20000,
-        help="transactions of the hammer before the storm; 0: none",
+        help="number of transactions for hammer.py to run before the main test (0 to skip)",
     )
     p.add_argument(
-        "--seconds", type=float, help="end the storm after this time, however many jobs there were"
+        "--seconds",
+        type=float,
+        help="stop generating load after this many seconds, regardless of --jobs",
     )
     p.add_argument(
         "--scheduler-harm",
         choices=("auto", "on", "off"),
         default="auto",
-        help="terminate jobq processes; auto: one seed in three",
+        help="terminate jobq's background processes (auto: on for a third of all seeds)",
     )
     p.add_argument(
         "--rescan",
         choices=("auto", "on", "off"),
         default="auto",
-        help="off: without the scan for forgotten tickets and without prepared transactions, which need it; auto: off for one seed in four",
+        help="periodically rescan for missed tickets; turning this off also disables prepared "
+        "transactions, which depend on it (auto: off for a quarter of all seeds)",
     )
     p.add_argument("--journal", required=True, help=argparse.SUPPRESS)
     p.add_argument("--log", required=True, help=argparse.SUPPRESS)
@@ -771,7 +774,7 @@ def main():
     if args.crashes is None:
         args.crashes = 3 + args.jobs // 50000
     if not 1 <= args.producers <= 64:
-        p.error("--producers: 1 to 64")
+        p.error("--producers must be between 1 and 64")
     args.scheduler_harm = (
         args.scheduler_harm == "on" or args.scheduler_harm == "auto" and args.seed % 3 == 0
     )
