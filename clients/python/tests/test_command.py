@@ -55,3 +55,17 @@ def test_a_worker_program_exits_cleanly_on_a_signal(db, queue, jobs, number):
             assert program.wait(60) == 0
         finally:
             program.kill()
+
+
+@pytest.mark.parametrize("name", ["app.py", "./app.py", "src/app.py", "missing"])
+def test_command_explains_that_it_takes_module_names(tmp_path, name):
+    (tmp_path / "app.py").touch()
+    command = [sys.executable, "-m", "jobq", name]
+    errors = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stderr
+    assert f'cannot find module "{name}": pass a module name' in errors
+    assert "Traceback" not in errors
+
+
+def test_command_shows_the_traceback_for_a_missing_dependency(tmp_path):
+    errors = run_worker(tmp_path, "unused", "import missing").stderr
+    assert "ModuleNotFoundError: No module named 'missing'" in errors

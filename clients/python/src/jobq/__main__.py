@@ -14,6 +14,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Mapping
+from types import ModuleType
 from typing import Any
 
 from ._worker.logs import configure_default_logging
@@ -123,6 +124,20 @@ def run_command(
         raise
 
 
+def _import_module(parser: argparse.ArgumentParser, name: str) -> ModuleType:
+    """Imports a module named on the command line, or exits with a usage error if there is none."""
+    if name and not name.startswith("."):
+        try:
+            return importlib.import_module(name)
+        except ModuleNotFoundError as error:
+            if not f"{name}.".startswith(f"{error.name}."):
+                raise  # the module exists, but one of its own imports failed
+    parser.error(
+        f'cannot find module "{name}": pass a module name, such as myapp.jobs for myapp/jobs.py,'
+        " and run the command from your project's root directory"
+    )
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="python -m jobq",
@@ -140,7 +155,7 @@ def main() -> None:
     )
     parsed = parser.parse_args()
     sys.path.insert(0, "")
-    modules = [importlib.import_module(name) for name in parsed.modules]
+    modules = [_import_module(parser, name) for name in parsed.modules]
     around_job = [pkgutil.resolve_name(name) for name in parsed.around_job]
     configure_default_logging()
     url = os.environ.get("DATABASE_URL", "")
