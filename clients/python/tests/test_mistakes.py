@@ -108,3 +108,13 @@ def test_run_all_advances_past_rate_limits_and_saves_logs_before_suspending(db, 
         sql = "SELECT line FROM unnest(%s::bigint[]) id, jobq.job_log(id)"
         assert [line[:8] for (line,) in tx.execute(sql, (ids,))] == ["KeyError"] * 4
         tx.rollback()
+
+
+def test_missing_or_extra_arguments_show_the_correct_call(db, queue):
+    send = jobq.job(queue=queue)(lambda payload: None)
+    for args, kwargs in [([{"a": 1}], {}), ([db], {"email": "a"}), ([db, 1, 2], {})]:
+        with pytest.raises(TypeError, match=r"call enqueue\(db, payload\)"):
+            send.enqueue(*args, **kwargs)
+    with pytest.raises(TypeError, match=r"call cancel\(db, job_id\)"):
+        jobq.cancel(1)
+    assert send.enqueue(db=db, payload=1)

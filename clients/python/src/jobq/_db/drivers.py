@@ -11,11 +11,12 @@ import inspect
 import re
 import time
 from collections.abc import Awaitable, Callable, Generator, Sequence
-from typing import Any, TypeVar
+from typing import Any, ParamSpec, TypeVar
 
 from .connection import Connection
 from .hints import add_hint
 
+A = ParamSpec("A")
 T = TypeVar("T")
 Rows = Sequence[Sequence[Any]]
 # A generator that yields either a statement and its parameters (and is sent the result rows), or a
@@ -146,13 +147,49 @@ def run_query(
     async def run_async() -> T:
         return read(await _fetch_async(db, sql, values))
 
-    return _name_coroutine(run_async())
+    return run_async()
 
 
-def _name_coroutine(call: Awaitable[T]) -> Awaitable[T]:
-    """Gives the coroutine a recognizable name for Python's "never awaited" warning."""
-    call.__qualname__ = "jobq call"  # type: ignore[attr-defined]
-    return call
+def takes_connection(function: Callable[A, T]) -> Callable[A, T]:
+    """Decorator for functions that take `db`. It explains wrong arguments and a missing await."""
+    # Python's warning reads "coroutine '<name>' was never awaited".
+    coroutine_name = f"jobq {function.__name__}() on an async connection"
+
+    @functools.wraps(function)
+    def wrapper(*args: A.args, **kwargs: A.kwargs) -> T:
+        try:
+            result = function(*args, **kwargs)
+        except TypeError:
+            _check_arguments(function, args, kwargs)
+            raise
+        if inspect.iscoroutine(result):
+            result.__qualname__ = coroutine_name
+        return result
+
+    return wrapper
+
+
+def _check_arguments(
+    function: Callable[..., object], args: Sequence[object], kwargs: dict[str, object]
+) -> None:
+    """Raises a TypeError that shows the correct call if there are too few or too many arguments.
+
+    Python's own message names the last parameter, even if it is `db` that was left out.
+    """
+    signature = inspect.signature(function)
+    parameters = signature.parameters
+    try:
+        signature.bind(*args, **{name: kwargs[name] for name in kwargs if name in parameters})
+    except TypeError:
+        required = [
+            f"{name}=..." if p.kind is p.KEYWORD_ONLY else name
+            for name, p in parameters.items()
+            if name != "self" and p.default is p.empty and p.kind is not p.VAR_KEYWORD
+        ]
+        usage = f"{function.__name__}({', '.join(required)}), where db is a database connection"
+        if "payload" in required:
+            usage += " and payload is a single value, such as a dict"
+        raise TypeError(f"wrong arguments: call {usage}. Pass any options by keyword") from None
 
 
 def run_plan(db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
@@ -161,7 +198,7 @@ def run_plan(db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
     Errors are thrown into the generator. This lets sync and async connections share the same code.
     """
     if is_async(db):
-        return _name_coroutine(_run_plan_async(db, plan))
+        return _run_plan_async(db, plan)
     try:
         step = next(plan)
         while True:

@@ -57,14 +57,16 @@ def sync_or_async(
     function: Callable[Concatenate[object, A], T | Awaitable[T]],
 ) -> SyncOrAsyncFunction[A, T]:
     """Validates option names, and tells type checkers that the return type depends on `db`."""
-    return cast("SyncOrAsyncFunction[A, T]", validate_keywords()(function))
+    return cast(
+        "SyncOrAsyncFunction[A, T]", drivers.takes_connection(validate_keywords()(function))
+    )
 
 
 def sync_or_async_iterator(
     function: Callable[Concatenate[object, A], Iterator[T] | AsyncIterator[T]],
 ) -> IteratorFunction[A, T]:
     """Like `sync_or_async`, for a function that returns an iterator."""
-    return cast("IteratorFunction[A, T]", validate_keywords()(function))
+    return cast("IteratorFunction[A, T]", drivers.takes_connection(validate_keywords()(function)))
 
 
 def explicit_arguments(**options: object) -> tuple[str, list[str | None]]:

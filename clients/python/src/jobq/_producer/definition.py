@@ -284,6 +284,7 @@ class Definition(BaseDefinition[P]):
     ) -> Awaitable[int]: ...
     @overload
     def enqueue(self, db: object, payload: P, **options: Unpack[Options]) -> int: ...
+    @drivers.takes_connection
     def enqueue(self, db: object, payload: P, **options: Any) -> Any:
         """Adds a job to the queue.
 
@@ -318,6 +319,7 @@ class Definition(BaseDefinition[P]):
     def enqueue_many(
         self, db: object, payloads: Iterable[P], **options: Unpack[ManyOptions]
     ) -> list[int]: ...
+    @drivers.takes_connection
     def enqueue_many(self, db: object, payloads: Iterable[P], **options: Any) -> Any:
         """Adds one job per payload, atomically.
 
@@ -344,6 +346,7 @@ class Definition(BaseDefinition[P]):
     ) -> Awaitable[int]: ...
     @overload
     def open_batch(self, db: object, payload: P, **options: Unpack[Options]) -> int: ...
+    @drivers.takes_connection
     def open_batch(self, db: object, payload: P, **options: Any) -> Any:
         """Opens a batch, with this job as the callback.
 
@@ -380,6 +383,7 @@ class Definition(BaseDefinition[P]):
         name: str | None = None,
         **options: Unpack[ScheduleOptions],
     ) -> None: ...
+    @drivers.takes_connection
     def schedule(
         self, db: object, cron: str, payload: P, name: str | None = None, **options: Any
     ) -> Any:

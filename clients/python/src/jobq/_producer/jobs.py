@@ -420,6 +420,7 @@ def cancel(  # type: ignore[overload-overlap]
 ) -> Awaitable[CancelStatus]: ...
 @overload
 def cancel(db: object, job_id: int) -> CancelStatus: ...
+@drivers.takes_connection
 def cancel(db: object, job_id: int) -> Any:
     """Cancels a waiting job, or asks a running job to stop.
 

@@ -490,6 +490,7 @@ def signal(
     *,
     unique_key: Key | None = None,
 ) -> SignalStatus: ...
+@drivers.takes_connection
 def signal(
     db: object,
     job_id: int | None,
@@ -530,6 +531,7 @@ def close_batch(  # type: ignore[overload-overlap]
 ) -> Awaitable[bool]: ...
 @overload
 def close_batch(db: object, batch: int) -> bool: ...
+@drivers.takes_connection
 def close_batch(db: object, batch: int) -> Any:
     """Closes a batch, so that its callback job starts once all members have completed.
 
