@@ -118,3 +118,10 @@ def test_missing_or_extra_arguments_show_the_correct_call(db, queue):
     with pytest.raises(TypeError, match=r"call cancel\(db, job_id\)"):
         jobq.cancel(1)
     assert send.enqueue(db=db, payload=1)
+
+
+def test_worker_warns_about_a_handler_whose_queue_it_does_not_process(queue, caplog):
+    handlers = [jobq.job(queue=name)(lambda payload: None) for name in (queue, "other", "*")]
+    jobq.Worker("", jobs=handlers, queues={f"{queue}*": 1}, until_empty=True).run()
+    assert caplog.text.count("does not process its queue") == 1
+    assert 'add "other" to' in caplog.text

@@ -49,7 +49,7 @@ class PoolUsage:
         self._queues_by_pool: dict[PoolInfo, list[str]] = {}
         pairs = list(handlers)
         for name in queues:
-            queue_pools = [pool for queue, pool in pairs if _matches_queue(name, queue)]
+            queue_pools = [pool for queue, pool in pairs if matches_queue(name, queue)]
             # A queue with no handlers of its own can run any handler, matched by job name.
             for pool in filter(None, dict.fromkeys(queue_pools or (pool for _, pool in pairs))):
                 self._queues_by_pool.setdefault(pool, []).append(name)
@@ -78,5 +78,5 @@ class PoolUsage:
                 )
 
 
-def _matches_queue(name: str, queue: str) -> bool:
+def matches_queue(name: str, queue: str) -> bool:
     return queue.startswith(name[:-1]) if name.endswith("*") else queue == name

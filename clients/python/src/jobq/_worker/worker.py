@@ -24,7 +24,7 @@ from .._db.connection import Url
 from .._producer.definition import Definition
 from .._producer.handlers import Definitions
 from .._producer.middleware import JobMiddleware, build_chain
-from .._producer.pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool
+from .._producer.pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool, matches_queue
 from ..errors import Snooze
 from . import runner, signals
 from .claims import Claimer, ClaimOptions
@@ -173,6 +173,7 @@ class Worker:
             )
         self.name = name
         self._url = url
+        self._handled_jobs = list(definitions)  # (queue, job name)
         self._version = version
         self._health_port = health
         self._stop_after = stop_after
@@ -255,6 +256,19 @@ class Worker:
         self._pools = pools
         if self._claimer is not None:
             self._warn_about_small_pools()
+
+    def _warn_about_missing_queues(self) -> None:
+        patterns = self._slots.active_queues
+        for queue, name in self._handled_jobs:
+            # The Django backend registers one handler for all queues, as "*".
+            if patterns and queue != "*" and not any(matches_queue(p, queue) for p in patterns):
+                log.warning(
+                    'job "%s" has a handler, but this worker does not process its queue: add "%s"'
+                    " to the worker's queues",
+                    name,
+                    queue,
+                    extra={"worker": self.name},
+                )
 
     def _warn_about_small_pools(self) -> None:
         for warning in self._pools.warnings():
@@ -391,6 +405,7 @@ class Worker:
             # Use an empty context, since tracing libraries may propagate the span to new threads.
             claimer = contextvars.Context().run(self._start, name, loop)
             self._log_start()
+            self._warn_about_missing_queues()
             self._warn_about_small_pools()
             if not self._slots.stopping:
                 await self._wait_deferring_cancel(self._stop_requested.wait())
