@@ -80,7 +80,8 @@ func panicError(p any) error {
 func (r *jobRunner) encodeResult(job *Job, value any) []byte {
 	text, err := json.Marshal(value)
 	if err != nil {
-		job.log(r.log.Error, "completed, but its result could not be stored: "+err.Error())
+		job.log(r.log.Error, "completed, but its result could not be stored: "+err.Error()+
+			". Return only values that encoding/json can encode")
 		return nil
 	}
 	return text

@@ -55,7 +55,7 @@ func Checkpoint[T any](job *Job) (value T, found bool, err error) {
 func encodeCheckpoint(value any) ([]byte, error) {
 	text, err := marshalStorable("value", value)
 	if string(text) == "{}" && hasOnlyUnexported(value) {
-		err = fmt.Errorf("%T has no exported fields", value)
+		err = fmt.Errorf("%T has no exported fields (capitalize the field names)", value)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("jobq: the checkpoint is not JSON-serializable: %w", err)

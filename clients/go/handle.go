@@ -65,8 +65,8 @@ func Handle[T any](w *Worker, definition Definition[T],
 	run := func(ctx context.Context, job *Job) ([]byte, error) {
 		payload, err := decodePayload[T](job.payload)
 		if err != nil {
-			return nil, fmt.Errorf("cannot decode the payload into the handler's payload type: %w",
-				err)
+			return nil, fmt.Errorf("cannot decode the payload into the handler's payload type: "+
+				"%w. Change the type or the code that enqueues the job so that they match", err)
 		}
 		value, err := outcomeResultToError(fn(ctx, payload, job))
 		if err != nil || value == nil {

@@ -237,3 +237,15 @@ func TestDurationWithoutUnitIsExplained(t *testing.T) {
 	_, err = kind.Enqueue(ctx, pool, 1, jobq.Timeout(time.Second), jobq.Delay(30))
 	equal(t, "Enqueue() with an overridden timeout and a short delay", err, nil)
 }
+
+func TestPayloadAndResultErrorsSuggestAFix(t *testing.T) {
+	name, log := queue(t, ", max_attempts => 1"), newTestLogger(t)
+	w := worker(t, jobq.Queues{name: 1}, jobq.Log(log))
+	kind := jobq.Define[int]("call", name)
+	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return t.Name, nil })
+	_, _ = jobq.Define[any]("call", name).EnqueueMany(ctx, pool, []any{"one", 1})
+	defer start(t, w)()
+	for _, advice := range []string{"Change the type", "Return only values"} {
+		until(t, advice, func() bool { return log.has(advice) })
+	}
+}

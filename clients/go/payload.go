@@ -16,7 +16,7 @@ func encodePayload[T any](payload T) (json.RawMessage, error) {
 	switch {
 	case err != nil:
 	case string(text) == "{}" && hasOnlyUnexported(payload):
-		err = fmt.Errorf("%T has no exported fields", payload)
+		err = fmt.Errorf("%T has no exported fields (capitalize the field names)", payload)
 	case hasLongNumber(text):
 		_, err = decodePayload[T](text)
 	}

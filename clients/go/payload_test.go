@@ -15,7 +15,7 @@ func TestPayloadThatCannotRoundTripIsRejected(t *testing.T) {
 		"payload[0] has a key that":    []any{map[string]int{"\x00": 1}},
 		"payload.cut is not valid":     map[string]string{"cut": "😀"[:2]},
 		"payload[1] is not valid":      json.RawMessage(`["\ud83d\uDE00", "\uD83D"]`),
-		"no exported field":            hidden{"ada"},
+		"no exported fields (capital":  hidden{"ada"},
 	} {
 		if _, err := encodePayload(payload); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("encodePayload(%v) error = %v, want %q", payload, err, why)

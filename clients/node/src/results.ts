@@ -114,7 +114,8 @@ export class ResultWriter implements JobWriter {
 			this.#log.job(
 				'error',
 				run,
-				`completed, but its result could not be stored: ${message}`,
+				`completed, but its result could not be stored: ${message}. ` +
+					'Return plain JSON values',
 			);
 			return null;
 		}

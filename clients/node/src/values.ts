@@ -17,6 +17,12 @@ export const isError = (value: unknown): value is Error =>
 	value instanceof Error || types.isNativeError(value);
 
 export function throwInvalid(value: unknown, option: string, expected: string): never {
+	if (types.isPromise(value)) {
+		const advice = expected.includes('function')
+			? 'wrap the call, as in () => work()'
+			: 'await it first';
+		throw new TypeError(`${option} must be ${expected}, not a Promise: ${advice}`);
+	}
 	throw new TypeError(`${option} must be ${expected}, not ${inspect(value, { depth: 0 })}`);
 }
 
@@ -64,6 +70,11 @@ export function intervalParam(value: unknown, option: string): string {
 		if (looksLikeTimestamp(value))
 			throwInvalid(value, option, 'a duration (subtract Date.now())');
 		return `${value} ms`;
+	}
+	if (option === 'delay' && types.isDate(value)) {
+		throw new TypeError(
+			'delay must be a duration, not a Date: use runAt to run a job at a specific time',
+		);
 	}
 	if (typeof value !== 'string' || value === '') {
 		throwInvalid(value, option, "an interval such as '30 s', or a number of milliseconds");

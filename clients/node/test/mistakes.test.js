@@ -174,3 +174,29 @@ test('when schedule() calls race for the same default name, only one succeeds', 
 		else assert.match(reason.message, /give each schedule a distinct name/);
 	}
 });
+
+test('the error for a misplaced Promise or Date suggests a fix', async () => {
+	const promise = Promise.resolve(1);
+	await assert.rejects(getJob(db, promise), /not a Promise: await it first$/);
+	const job = handled('unused', (_, own) => own.step('s', promise));
+	await assert.rejects(job.perform(1), /not a Promise: wrap the call/);
+	await assert.rejects(job.enqueue(db, 1, { delay: new Date() }), /use runAt/);
+});
+
+// Runs one job in a worker, and returns its warnings and errors.
+async function workerLog(t, handler, options) {
+	const lines = [];
+	const record = (...values) => lines.push(...values);
+	const logger = { ...quiet, warn: record, error: record };
+	const job = defineJob('job', { queue: await queue(t), maxAttempts: 1 });
+	await job.enqueue(db, {}, options);
+	const worker = new Worker(url, { queues: { [job.queue]: 1 }, maxJobs: 1, logger });
+	await worker.handle(job, handler).run();
+	return JSON.stringify(lines);
+}
+
+test('the error for an unserializable result suggests a fix', async (t) => {
+	const cycle = {};
+	cycle.self = cycle;
+	assert.match(await workerLog(t, () => cycle), /Return plain JSON values/);
+});

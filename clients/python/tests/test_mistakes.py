@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import datetime
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
@@ -125,3 +126,9 @@ def test_worker_warns_about_a_handler_whose_queue_it_does_not_process(queue, cap
     jobq.Worker("", jobs=handlers, queues={f"{queue}*": 1}, until_empty=True).run()
     assert caplog.text.count("does not process its queue") == 1
     assert 'add "other" to' in caplog.text
+
+
+def test_datetime_as_delay_suggests_run_at(db, queue):
+    send = jobq.job(queue=queue)(lambda payload: None)
+    with pytest.raises(TypeError, match="use run_at"):
+        send.enqueue(db, 1, delay=datetime.datetime.now())

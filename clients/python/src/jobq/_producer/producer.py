@@ -382,6 +382,11 @@ def to_sql_param(name: str, value: Any, sql_type: str) -> str:
     elif sql_type == "interval":
         if isinstance(value, Interval):
             return _text.interval(value)
+        if name == "delay" and isinstance(value, datetime.datetime):
+            raise TypeError(
+                "delay must be a duration, not a datetime: use run_at to run a job at a specific"
+                " time"
+            )
     elif sql_type == "timestamptz":
         if isinstance(value, Time):
             return _text.timestamp(value)
