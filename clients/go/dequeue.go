@@ -82,7 +82,8 @@ func (c *claimer) parseClaim(r *claimRequest, response []byte) []*Job {
 		job.Attempt, job.MaxAttempts = int(v.nextInt()), int(v.nextInt())
 		job.leaseDuration = time.Duration(v.nextInt()) * time.Millisecond
 		if remaining := v.nextNullable(); remaining != nil {
-			job.deadline = claimedAt.Add(time.Duration(parseInt(remaining)) * time.Millisecond)
+			job.timeout = time.Duration(parseInt(remaining)) * time.Millisecond
+			job.deadline = claimedAt.Add(job.timeout)
 		}
 		job.Queue, job.GroupKey = v.nextString(previous.Queue), v.nextString(previous.GroupKey)
 		job.headers, job.steps = bytes.Clone(v.nextNullable()), bytes.Clone(v.nextNullable())

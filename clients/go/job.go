@@ -68,6 +68,7 @@ type Job struct {
 	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
 	leaseDuration  time.Duration
 	leaseExpiresAt time.Time     // when the lease expires, by the local clock
+	timeout        time.Duration // time from the claim to the deadline
 	deadline       time.Time     // when the attempt times out, or zero
 	previous, next *Job          // links in leaseTracker's circular list
 	nextInGroup    *Job          // the next job in the same group lease

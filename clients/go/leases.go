@@ -275,7 +275,7 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 			if !job.finished {
 				job.leaseGone = true
 				if job.abort(AbortLost); job.abortReason == AbortTimeout {
-					job.log(l.log.Warn, "timed out")
+					job.log(l.log.Warn, job.timeoutMessage())
 				} else {
 					l.recordLoss(job)
 				}

@@ -210,7 +210,7 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 	case job.abortReason == AbortCancelled:
 		op.text = "cancelled"
 	case job.abortReason == AbortTimeout:
-		op.text = "timed out (exceeded the timeout set on the job or its queue)"
+		op.text = job.timeoutMessage()
 		r.logFailure(job, "err", context.DeadlineExceeded)
 	case job.presumedLost:
 		op.action, op.text = actionRelease, leaseNotRenewed
@@ -283,4 +283,15 @@ func (r *jobRunner) logFailure(job *Job, fields ...any) {
 	} else {
 		warn()
 	}
+}
+
+// timeoutMessage returns the error text for an attempt that timed out. The duration is rounded,
+// because part of the timeout elapses during the claim.
+func (j *Job) timeoutMessage() string {
+	duration := fmt.Sprintf("%d ms", j.timeout.Milliseconds())
+	if rounded := j.timeout.Round(100 * time.Millisecond); rounded >= time.Second {
+		duration = fmt.Sprintf("%.6g s", rounded.Seconds())
+	}
+	return "timed out after " + duration +
+		" (job or queue timeout): raise the Timeout option if the job needs longer"
 }

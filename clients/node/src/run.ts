@@ -15,6 +15,7 @@ export class JobRun {
 	readonly attempt: number;
 	readonly maxAttempts: number;
 	readonly leaseDuration: number;
+	readonly timeout: number; // milliseconds from the claim to the deadline
 	readonly deadline: number;
 	readonly groupStartDeadline: number;
 	readonly queueName: string;
@@ -60,7 +61,8 @@ export class JobRun {
 		this.attempt = row[4];
 		this.maxAttempts = row[5];
 		this.leaseDuration = row[6];
-		this.deadline = claimedAt + (row[7] ?? Infinity);
+		this.timeout = row[7] ?? Infinity;
+		this.deadline = claimedAt + this.timeout;
 		// All jobs in a group lease share one deadline, so a late start would cut a job's timeout
 		// short. Later jobs in the lease may therefore start only until groupStartDeadline.
 		this.groupStartDeadline = row[7] ? claimedAt + Math.min(row[7] / 10, 1000) : Infinity;
@@ -80,6 +82,16 @@ export class JobRun {
 
 	set payload(value) {
 		this.#payload = value;
+	}
+
+	// The duration is rounded, because part of the timeout elapses during the claim.
+	timeoutMessage() {
+		const ms = this.timeout;
+		const duration = ms < 950 ? `${ms} ms` : `${Math.round(ms / 100) / 10} s`;
+		return (
+			`timed out after ${duration} (job or queue timeout): ` +
+			'raise the timeout option if the job needs longer'
+		);
 	}
 
 	toString() {

@@ -21,7 +21,6 @@ import { withJobSpan } from './tracing';
 import { PoolClosedError, runInTransaction } from './transaction';
 import { WorkerJob } from './worker-job';
 
-const TIMEOUT_MESSAGE = 'timed out (exceeded the timeout set on the job or its queue)';
 const LEASE_NOT_RENEWED = 'its lease could not be renewed in time';
 const MAX_IMMEDIATE_STARTS = 16; // claims up to this size start their jobs synchronously
 const MAX_SLOT_WAIT_MS = 200; // release prefetched jobs if no slot frees up within this time
@@ -266,11 +265,11 @@ export class JobRunner {
 			if (run.leaseGone) return;
 			run.abort('timeout');
 			run.leaseGone = true;
-			this.#logFailure(run, 'timed out', { err: new Error(`${run} timed out`) });
+			this.#logFailure(run, run.timeoutMessage(), { err: new Error(`${run} timed out`) });
 			const fail = () =>
 				run.stepError
 					? this.#reportStepError(run)
-					: this.results.fail(run, TIMEOUT_MESSAGE);
+					: this.results.fail(run, run.timeoutMessage());
 			if (run.lockedByTx) run.onUnlocked = fail;
 			else fail();
 		}, remaining);
@@ -411,7 +410,8 @@ export class JobRunner {
 		this.claimer.claimed.delete(run);
 		if (run.leaseGone) return;
 		if (performance.now() >= run.deadline) {
-			this.#log.job('warn', run, 'timed out'); // the server noticed before our timer fired
+			// The server detected the timeout before our timer fired.
+			this.#log.job('warn', run, run.timeoutMessage());
 			run.abort('timeout');
 		} else {
 			this.lostLeases++;

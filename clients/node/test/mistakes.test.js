@@ -3,6 +3,7 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
+const { once } = require('node:events');
 const { Client } = require('pg');
 const { defineJob, Worker, Snooze, RetryIn, cancel, createQueue, getJob, runAll } = require('..');
 const { UpdateBuffer, serializeLogLine } = require('../dist/updates');
@@ -199,4 +200,9 @@ test('the error for an unserializable result suggests a fix', async (t) => {
 	const cycle = {};
 	cycle.self = cycle;
 	assert.match(await workerLog(t, () => cycle), /Return plain JSON values/);
+});
+
+test('a timeout is logged with its duration and the option to change', async (t) => {
+	const log = await workerLog(t, (_, job) => once(job.signal, 'abort'), { timeout: 2000 });
+	assert.match(log, /timed out after [\d.]+ s .* raise the timeout option/);
 });

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
@@ -132,3 +133,13 @@ def test_datetime_as_delay_suggests_run_at(db, queue):
     send = jobq.job(queue=queue)(lambda payload: None)
     with pytest.raises(TypeError, match="use run_at"):
         send.enqueue(db, 1, delay=datetime.datetime.now())
+
+
+def test_timeout_is_logged_with_its_duration_and_the_option_to_change(db, queue, caplog):
+    @jobq.job(queue=queue, timeout="2 s", max_attempts=1)
+    async def hang(payload):
+        await asyncio.sleep(60)
+
+    hang.enqueue(db, 1)
+    jobq.Worker("", jobs=[hang], max_jobs=1).run()
+    assert re.search(r"timed out after [\d.]+ s .* raise the timeout option", caplog.text)

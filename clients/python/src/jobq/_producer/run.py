@@ -192,6 +192,7 @@ class JobRun:
         "suspended",
         "task",
         "task_error",
+        "timeout_ms",
         "token",
         "updates",
         "writer",
@@ -236,6 +237,7 @@ class JobRun:
         self.task_error: BaseException | None = None
         self.lease_duration = 0.0  # seconds
         self.lease_expires_at = float("inf")
+        self.timeout_ms = 0  # time from the claim to the deadline
         self.deadline: float | None = None
         # If the job is still waiting for earlier jobs in its group lease at this time, we release
         # it instead of starting it.
@@ -331,6 +333,15 @@ class JobRun:
                 errors += [error.__cause__, error.__context__]
                 if isinstance(error, BaseExceptionGroup):
                     errors += error.exceptions
+
+    def timeout_message(self) -> str:
+        # The duration is rounded, because part of the timeout elapses during the claim.
+        ms = self.timeout_ms
+        duration = f"{ms} ms" if ms < 950 else f"{round(ms / 100) / 10:g} s"
+        return (
+            f"timed out after {duration} (job or queue timeout): raise the timeout option if the"
+            " job needs longer"
+        )
 
     def next_deadline(self) -> float:
         """Returns when to abort the handler: at its timeout or lease expiry, whichever is first."""

@@ -33,7 +33,7 @@ from .limits import resident_bytes
 # The JobRun attributes that are sent to a child. The first seven are constructor arguments.
 JOB_FIELDS = (
     *("id", "token", "name", "queue", "payload", "attempt", "max_attempts"),
-    *("group_key", "steps", "has_predecessor", "priority", "enqueued_at"),
+    *("group_key", "steps", "timeout_ms", "has_predecessor", "priority", "enqueued_at"),
 )
 
 

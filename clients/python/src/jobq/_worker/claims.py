@@ -498,6 +498,7 @@ class Claimer(threading.Thread):
                 else self._slots.find_queue_pattern(queue)
             )
             if deadline is not None:
+                run.timeout_ms = deadline
                 run.deadline = claimed_at + deadline / 1000
                 # Jobs in a group lease share one deadline, so a job that starts late would lose too
                 # much of its time limit.

@@ -334,7 +334,7 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
         usage_error = ValueError('cool_down="group" requires a job with a group key')
         error = usage_error.with_traceback(error.__traceback__)
     if run.abort_reason == "timeout":
-        text = "timed out (exceeded the timeout set on the job or its queue)"
+        text = run.timeout_message()
         error = TimeoutError(text).with_traceback(error.__traceback__)
         return _failure_outcome(run, error, join_truncated([text, format_stack(error)]))
     if isinstance(error, Snooze):

@@ -491,7 +491,7 @@ class SlotManager:
         run.lease_gone = reason == "lost"
         if run.lease_gone and run.deadline is not None and time.monotonic() >= run.deadline:
             reason = "timeout"  # the server detected the timeout before we did
-            run.log(logging.WARNING, "timed out")
+            run.log(logging.WARNING, run.timeout_message())
         was_interrupted, run.abort_reason = run.abort_reason is not None, reason
         if reason == "lost":
             self.results.on_lease_lost(run)
