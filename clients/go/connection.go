@@ -200,7 +200,7 @@ func (c *connection) recordFailure(err error) error {
 	if err != errLivenessUnsupported {
 		err = errors.New(describeError(err))
 	}
-	problem := fmt.Sprintf("database is unavailable (%s connection), retrying: %v", c.purpose, err)
+	problem := fmt.Sprintf("database is unavailable for %s, retrying: %v", c.purpose, err)
 	if c.setLastError(problem) {
 		c.log.Warn(problem)
 	}
@@ -210,7 +210,7 @@ func (c *connection) recordFailure(err error) error {
 // recordSuccess resets the backoff, and logs the recovery if calls had been failing.
 func (c *connection) recordSuccess() {
 	if c.backoff > 0 && c.setLastError("") {
-		c.log.Info("database is available again (" + c.purpose + " connection)")
+		c.log.Info("database is available again for " + c.purpose)
 	}
 	c.backoff = 0
 }

@@ -58,7 +58,7 @@ func buildWorker(s *workerConfig) *Worker {
 	work := sync.NewCond(mu)
 	w.results = &resultWriter{
 		workerConfig: s, mu: mu, wakeup: w.wakeup, slots: w.slots, leases: w.leases,
-		conn:      newConnection(s, "results", closed),
+		conn:      newConnection(s, "saving results", closed),
 		postponed: newPostponedOperations(work, closed),
 		workReady: work,
 	}
@@ -73,7 +73,7 @@ func buildWorker(s *workerConfig) *Worker {
 	w.claimer = &claimer{
 		workerConfig: s, mu: mu, lifecycle: w.lifecycle, wakeup: w.wakeup, slots: w.slots,
 		leases: w.leases, limits: limits, results: w.results, runner: w.runner,
-		conn:        newConnection(s, "claims", closed),
+		conn:        newConnection(s, "fetching jobs", closed),
 		emptyQueues: map[*queueSlots]bool{},
 	}
 	w.claimer.conn.onConnect = w.claimer.initSession

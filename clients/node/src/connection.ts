@@ -172,7 +172,7 @@ export class Connection {
 
 	#recordSuccess() {
 		if (this.lastError === null) return;
-		this.#log.write('info', `database is available again (${this.#purpose} connection)`);
+		this.#log.write('info', `database is available again for ${this.#purpose}`);
 		this.lastError = null;
 		this.#backoff = 0;
 	}
@@ -181,7 +181,7 @@ export class Connection {
 	// milliseconds.
 	recordFailure(error: unknown): number {
 		const reason = describeError(error);
-		const problem = `database is unavailable (${this.#purpose} connection), retrying: ${reason}`;
+		const problem = `database is unavailable for ${this.#purpose}, retrying: ${reason}`;
 		if (problem !== this.lastError && !this.#closed) this.#log.write('warn', problem);
 		this.lastError = problem;
 		this.failedAt = performance.now();

@@ -433,8 +433,8 @@ export class Worker {
 	async #runUntilStopped(name: string): Promise<void> {
 		const runner = this.#runner;
 		const connections = [
-			new Connection(this.#database, 'claims', this.#log),
-			new Connection(this.#database, 'results', this.#log),
+			new Connection(this.#database, 'fetching jobs', this.#log),
+			new Connection(this.#database, 'saving results', this.#log),
 		];
 		for (const connection of connections) connection.applicationName = `jobq ${name}`;
 		const results = new ResultWriter(connections[1], this.#log, runner);

@@ -39,7 +39,8 @@ def test_command_uses_application_logging_and_middleware(db, queue, tmp_path, op
 
 def test_command_logs_its_exit_reason_if_no_log_handler_is_configured(queue, tmp_path):
     setup = "import logging.config; logging.config.dictConfig({'version': 1})"
-    assert "has stopped: all queues are empty" in run_worker(tmp_path, queue, setup).stderr
+    worker = run_worker(tmp_path, queue, setup)
+    assert "the worker has stopped: all queues are empty" in worker.stderr
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

@@ -647,7 +647,7 @@ def test_worker_serves_more_queues_than_fit_in_one_claim(db):
 def test_malformed_url_does_not_leak_the_password(url, caplog):
     job = jobq.job(queue="mail", name="send")(lambda payload: None)
     with working(job, url=url, stop_after=0) as worker:
-        until(lambda: "database is unavailable" in caplog.text)
+        until(lambda: "database is unavailable for fetching jobs" in caplog.text)
         assert "secret" not in f"{worker.health()} {caplog.text}"
 
 

@@ -275,7 +275,7 @@ class Connection:
         """Reads available input without blocking. Returns None if the response is incomplete."""
         rows = self._read()
         if rows is not None and self.last_error is not None:
-            log.info("database is available again (%s connection)", self._purpose)
+            log.info("database is available again for %s", self._purpose)
             self.last_error, self._backoff = None, 0
         return rows
 
@@ -349,7 +349,7 @@ class Connection:
 
     def record_failure(self, error: Exception) -> float:
         """Records a failure, and logs it unless it is a repeat. Returns the backoff in seconds."""
-        problem = f"database is unavailable ({self._purpose} connection), retrying: {error}"
+        problem = f"database is unavailable for {self._purpose}, retrying: {error}"
         if problem != self.last_error:
             log.warning("%s", problem, exc_info=not isinstance(error, ConnectionLost | ServerError))
         self.last_error, self.failed_at = problem, time.monotonic()

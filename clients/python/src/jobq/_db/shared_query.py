@@ -50,7 +50,7 @@ class _SharedPollers:
     def _poll_loop(self, url: Url) -> None:
         with self._lock:
             inbox = self._inboxes[url]
-        connection = Connection(url, "log and event")
+        connection = Connection(url, "reading logs and events")
         while True:
             try:
                 first = inbox.get(timeout=IDLE_TIMEOUT)

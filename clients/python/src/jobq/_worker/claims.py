@@ -91,7 +91,7 @@ class Claimer(threading.Thread):
         stop_worker: Callable[[Exception | None], None],
     ) -> None:
         super().__init__(name="jobq claims", daemon=True)
-        self.connection = Connection(url, "claims", worker)
+        self.connection = Connection(url, "fetching jobs", worker)
         self.connection.session_liveness = options.session_liveness
         self.last_claim_at: float | None = None
         self.unhandled_names: set[str] = set()  # job names that we have no handler for

@@ -391,8 +391,7 @@ class Worker:
             self._exit_reason = str(self._error or self._limits.stop_reason or requested)
             log.log(
                 self._lifecycle_log_level,
-                "worker %s has stopped: %s",
-                name,
+                "the worker has stopped: %s",
                 self._exit_reason,
                 extra={"worker": name},
             )

@@ -105,7 +105,7 @@ class Receiver:
         wake: Callable[[], None],
         renew: Callable[[Connection], None],
     ) -> None:
-        self._connection = Connection(with_application_name(url, "claims"), "claims")
+        self._connection = Connection(with_application_name(url, "claims"), "fetching jobs")
         self._worker = worker
         self._reporter = get_shared_reporter(url, worker)
         self._results = results
