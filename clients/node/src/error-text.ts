@@ -72,10 +72,14 @@ function errorParts(thrown: unknown): string[] {
 	if (typeof thrown === 'string') return [thrown];
 	const error = thrown as MaybeObject;
 	if (typeof error?.stack !== 'string') return [inspect(error, { breakLength: Infinity })];
-	const details = DETAIL_PROPERTIES.filter((name) => error[name] != null);
+	const message = Error.prototype.toString.call(error);
+	// Skip the DETAIL and HINT lines that addHints() has already appended to the message.
+	const inMessage = (name: string) =>
+		message.includes(`\n${name.toUpperCase()}: ${String(error[name])}`);
+	const details = DETAIL_PROPERTIES.filter((name) => error[name] != null && !inMessage(name));
 	const frames = error.stack.search(/\n +at /);
 	return [
-		Error.prototype.toString.call(error),
+		message,
 		details.map((name) => `    ${name}: ${String(error[name])}`).join('\n'),
 		frames < 0 ? '' : error.stack.slice(frames + 1),
 	];

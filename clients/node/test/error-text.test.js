@@ -8,6 +8,7 @@ const { createServer } = require('node:net');
 const { test } = require('node:test');
 const { serializeError, deserializeError } = require('../dist/error-serialization');
 const { errorText } = require('../dist/error-text');
+const { addHints } = require('../dist/hints');
 
 const firstLine = (error) => errorText(error).split('\n')[0];
 
@@ -30,4 +31,12 @@ test('error summaries handle AggregateError, circular causes and plain-object ca
 	assert.equal(firstLine(cycle), 'Error: outer; caused by Error: inner');
 	const plain = new Error('invalid', { cause: { message: 'too long', value: 'Ada' } });
 	assert.equal(firstLine(plain), 'Error: invalid; caused by too long');
+});
+
+test("a database error's detail and hint are not repeated", () => {
+	const error = Object.assign(new Error('failed'), { detail: 'Too big.', hint: 'Shrink it.' });
+	assert.match(errorText(error), /detail: Too big\.\n +hint: Shrink it\./);
+	addHints(error);
+	assert.match(errorText(error), /\nDETAIL: Too big\.\nHINT: Shrink it\./);
+	assert.doesNotMatch(errorText(error), /detail:|hint:/);
 });
