@@ -98,7 +98,7 @@ poll_until('the overdue schedules are processed',
 	q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run_at IS NOT NULL});
 my @ticks = map { $tick + 300 * $_ } 0 .. 3;
 is(runs('m-skip'), "missed $ticks[2]", "missed => 'skip' enqueues no missed runs");
-is( sql(q{SELECT extract(epoch FROM split_part(detail, 'since ', 2)::timestamptz)::bigint
+is( sql(q{SELECT extract(epoch FROM split_part(detail, 'starting at ', 2)::timestamptz)::bigint
 		FROM jobq.schedule_runs WHERE schedule = 'm-skip'}
 	),
 	$tick,
