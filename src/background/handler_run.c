@@ -52,6 +52,7 @@
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/portal.h"
+#include "utils/snapmgr.h"
 #include "utils/timeout.h"
 #include "utils/timestamp.h"
 
@@ -412,7 +413,10 @@ handler_run_reset_session(void)
 	if (OidIsValid(temp))
 	{
 		background_worker_begin_xact();
+		/* Deleting catalog tuples may access TOAST tables, which requires a snapshot. */
+		PushActiveSnapshot(GetTransactionSnapshot());
 		ResetTempTableNamespace();
+		PopActiveSnapshot();
 		CommitTransactionCommand();
 	}
 }
