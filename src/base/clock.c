@@ -55,7 +55,10 @@ interval_to_usecs(const Interval *interval, const char *argname, int64 min, int6
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 min > 0 ? errmsg("%s must be at least " INT64_FORMAT " ms", argname, min / 1000)
-						 : errmsg("%s must not be negative", argname)));
+						 : errmsg("%s must not be negative", argname),
+				 result >= 0 ? errhint("Check the unit. For example, 30 seconds is '30 s' in SQL "
+									   "and 30*time.Second in Go.")
+							 : 0));
 	if (result > max)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", argname),
 						errdetail_plural("The maximum is " INT64_FORMAT " day.",
