@@ -23,10 +23,7 @@ type sqlCall struct {
 
 // namedArgument pairs a value with the SQL expression that converts it. The %s in the expression is
 // replaced with the parameter placeholder.
-type namedArgument struct {
-	expression, value string
-	err               error // why the value is invalid; ignored if a later option replaces it
-}
+type namedArgument struct{ expression, value string }
 
 func newSQLCall(function string) *sqlCall {
 	return &sqlCall{function: function, args: map[string]namedArgument{}, headers: map[string]any{}}
@@ -39,17 +36,12 @@ func newCallWithOptions(function string, bulkCount int, options ...optionFunc) (
 	for _, apply := range options {
 		apply(a)
 	}
-	for _, argument := range a.args {
-		if argument.err != nil {
-			return a, argument.err
-		}
-	}
 	return a, a.err
 }
 
 func (a *sqlCall) add(name, sqlType, value string) {
 	a.checkText(name, value)
-	a.args[name] = namedArgument{expression: "%s::text::" + sqlType, value: value}
+	a.args[name] = namedArgument{"%s::text::" + sqlType, value}
 }
 
 // checkText sets a.err if a value is not valid UTF-8. JSON encoding would silently replace the
@@ -89,26 +81,6 @@ func setArg(name, sqlType, value string) optionFunc {
 	return func(a *sqlCall) { a.add(name, sqlType, value) }
 }
 
-// minOneMillisecond lists the interval arguments that the server requires to be at least 1 ms.
-var minOneMillisecond = []string{
-	"timeout", "expires_in", "unique_for", "lease", "group_lease", "rate_interval",
-	"group_rate_interval", "alert_dead_interval",
-}
-
-// setDuration is like setArg for an interval, but detects a missing unit, as in Timeout(30).
-func setDuration(name string, d time.Duration) optionFunc {
-	if d > 0 && d < time.Millisecond && slices.Contains(minOneMillisecond, name) {
-		err := shortDurationError(goOptionName(name), d)
-		return func(a *sqlCall) { a.args[name] = namedArgument{err: err} }
-	}
-	return setArg(name, "interval", formatInterval(d))
-}
-
-func shortDurationError(option string, d time.Duration) error {
-	return fmt.Errorf("jobq: %s must be at least a millisecond, not %v: pass a duration such as "+
-		"30*time.Second", option, d)
-}
-
 // setStartTime returns an option that sets delay or run_at, overriding any earlier value of either.
 func setStartTime(name, sqlType, value string) optionFunc {
 	return func(a *sqlCall) {
@@ -134,7 +106,7 @@ func setArgPerJob(name, sqlType, value string) optionFunc {
 			a.add(name, sqlType, value)
 		} else {
 			repeated := fmt.Sprintf("array_fill(%%s::text::%s, ARRAY[%d])", sqlType, a.bulkCount)
-			a.args[name+"s"] = namedArgument{expression: repeated, value: value}
+			a.args[name+"s"] = namedArgument{repeated, value}
 		}
 	}
 }
@@ -144,7 +116,7 @@ func setKeys(name string, keys []string) optionFunc {
 		a.checkText(name, keys...)
 		list, _ := json.Marshal(keys)
 		elements := "ARRAY(SELECT nullif(k, '') FROM jsonb_array_elements_text(%s::text::jsonb) k)"
-		a.args[name] = namedArgument{expression: elements, value: string(list)}
+		a.args[name] = namedArgument{elements, string(list)}
 	}
 }
 

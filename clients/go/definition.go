@@ -199,16 +199,7 @@ func (d Definition[T]) buildCall(
 	if function == "enqueue_many" {
 		bulkCount = len(payloads)
 	}
-	dropUnused := func(a *sqlCall) {
-		if _, hasKey := a.args["unique_key"]; bulkCount == 0 && !hasKey &&
-			d.keyFuncs["unique_key"] != nil {
-			// The key function returned "", so drop the options that require a unique key.
-			for _, name := range []string{"on_conflict", "unique_for", "max_delay"} {
-				delete(a.args, name)
-			}
-		}
-	}
-	a, err := newCallWithOptions(function, bulkCount, d.defaults(payloads), options, dropUnused)
+	a, err := newCallWithOptions(function, bulkCount, d.defaults(payloads), options)
 	if err != nil {
 		return nil, err
 	}
@@ -216,6 +207,13 @@ func (d Definition[T]) buildCall(
 		a.add("job_name", "text", d.name)
 	} else if d.name != "" {
 		a.add("name", "text", d.name)
+	}
+	if _, hasKey := a.args["unique_key"]; bulkCount == 0 && !hasKey &&
+		d.keyFuncs["unique_key"] != nil {
+		// The key function returned "" for this job, so drop the options that require a unique key.
+		for _, name := range []string{"on_conflict", "unique_for", "max_delay"} {
+			delete(a.args, name)
+		}
 	}
 	return a, nil
 }

@@ -219,23 +219,12 @@ func TestNilHandlerOrPoolPanics(t *testing.T) {
 	panics("begin function", func() { jobq.HandleIn[int, pgx.Tx](w, kind, nil, nil) })
 }
 
-func wantMessage(t *testing.T, got any, want string) {
-	t.Helper()
-	if !strings.Contains(fmt.Sprint(got), want) {
-		t.Errorf("got %v, want a message containing %q", got, want)
-	}
-}
-
 func TestDurationWithoutUnitIsExplained(t *testing.T) {
-	const want = " must be at least a millisecond, not 30ns: pass a duration such as 30*time.Second"
-	name := queue(t, "")
-	kind := jobq.Define[int]("call", name, jobq.Timeout(30))
-	_, err := kind.Enqueue(ctx, pool, 1)
-	wantMessage(t, err, "Timeout"+want)
-	_, err = jobq.CreateQueue(ctx, pool, name, jobq.Lease(30))
-	wantMessage(t, err, "Lease"+want)
-	_, err = kind.Enqueue(ctx, pool, 1, jobq.Timeout(time.Second), jobq.Delay(30))
-	equal(t, "Enqueue() with an overridden timeout and a short delay", err, nil)
+	const want = "30*time.Second"
+	_, err := jobq.Define[int]("call", queue(t, ""), jobq.Timeout(30)).Enqueue(ctx, pool, 1)
+	if !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("Enqueue() = %v, want an error containing %q", err, want)
+	}
 }
 
 func TestPayloadAndResultErrorsSuggestAFix(t *testing.T) {

@@ -44,13 +44,13 @@ func UniqueKeys(keys ...string) EnqueueManyOption { return setKeys("unique_keys"
 // UniqueFor sets how long the unique key stays reserved after the enqueue, even if the job finishes
 // sooner. Use it to throttle jobs. It requires a unique key.
 func UniqueFor(d time.Duration) ChildOption {
-	return setDuration("unique_for", d)
+	return setArg("unique_for", "interval", formatInterval(d))
 }
 
 // MaxDelay sets the longest time that repeated [ConflictReplace] enqueues can postpone a job,
 // counted from its first enqueue. Use it to bound debouncing. The default is no limit.
 func MaxDelay(d time.Duration) EnqueueOption {
-	return setDuration("max_delay", d)
+	return setArg("max_delay", "interval", formatInterval(d))
 }
 
 // OnConflict sets what happens if a job's unique key is taken, or if a schedule or queue already
@@ -67,13 +67,13 @@ func MaxAttempts(n int) JobOrQueueOption { return setArg("max_attempts", "int", 
 // Timeout sets the time limit for each attempt, after which the attempt fails. A job defaults to
 // its queue's setting, which is no limit unless changed.
 func Timeout(d time.Duration) JobOrQueueOption {
-	return setDuration("timeout", d)
+	return setArg("timeout", "interval", formatInterval(d))
 }
 
 // ExpiresIn sets the job's time to live (TTL): it expires if it is still waiting after this time.
 // It must be longer than any delay. By default, jobs do not expire.
 func ExpiresIn(d time.Duration) JobOption {
-	return setDuration("expires_in", d)
+	return setArg("expires_in", "interval", formatInterval(d))
 }
 
 // After sets the IDs of the jobs that this job depends on, from any queue. It stays pending until
@@ -94,7 +94,7 @@ func Batch(batch int64) EnqueueOption { return setArg("batch", "bigint", fmt.Spr
 // GroupLease sets the lease duration for the job's group, when the lease starts with this job. The
 // default is the group's or queue's setting. With [CreateQueue], it sets that queue setting.
 func GroupLease(d time.Duration) GroupLeaseOption {
-	return setDuration("group_lease", d)
+	return setArg("group_lease", "interval", formatInterval(d))
 }
 
 // Cost sets how much each attempt counts against the queue's and group's rate limits. The default
@@ -128,5 +128,5 @@ func Overlap(policy OverlapPolicy) ScheduleOption {
 // Jitter sets the maximum random delay added to each scheduled job, to spread the load. The default
 // is none.
 func Jitter(d time.Duration) ScheduleOption {
-	return setDuration("jitter", d)
+	return setArg("jitter", "interval", formatInterval(d))
 }

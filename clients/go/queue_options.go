@@ -8,20 +8,20 @@ import (
 
 // Lease sets how long a job stays assigned to a worker without a heartbeat. This determines how
 // soon a crashed worker's jobs run again, not how long a job may run. The default is 30 seconds.
-func Lease(d time.Duration) QueueOption { return setDuration("lease", d) }
+func Lease(d time.Duration) QueueOption { return setArg("lease", "interval", formatInterval(d)) }
 
 // Backoff sets how the queue's retry delay grows. The default is [BackoffExponentialJitter].
 func Backoff(kind BackoffStrategy) QueueOption { return setArg("backoff", "text", string(kind)) }
 
 // BackoffBase sets the queue's first retry delay. The default is 1 second.
 func BackoffBase(d time.Duration) QueueOption {
-	return setDuration("backoff_base", d)
+	return setArg("backoff_base", "interval", formatInterval(d))
 }
 
 // BackoffCap sets the queue's longest retry delay. The default is 10 minutes, or [BackoffBase] if
 // that is longer.
 func BackoffCap(d time.Duration) QueueOption {
-	return setDuration("backoff_cap", d)
+	return setArg("backoff_cap", "interval", formatInterval(d))
 }
 
 // Concurrency sets how many of the queue's jobs may run at once across all workers. The default is
@@ -40,7 +40,7 @@ func RateLimit(n int) QueueOption { return setArg("rate_limit", "int", fmt.Sprin
 
 // RateInterval sets the period for [RateLimit]. The default is 1 second.
 func RateInterval(d time.Duration) QueueOption {
-	return setDuration("rate_interval", d)
+	return setArg("rate_interval", "interval", formatInterval(d))
 }
 
 // RateBurst sets how many jobs may start at once after an idle period. The default is what the rate
@@ -50,13 +50,13 @@ func RateBurst(n int) QueueOption { return setArg("rate_burst", "int", fmt.Sprin
 // KeepCompleted sets how long the queue keeps completed, cancelled and expired jobs. Zero keeps
 // none, and 100 years keeps them forever. The default is 1 day.
 func KeepCompleted(d time.Duration) QueueOption {
-	return setDuration("keep_completed", d)
+	return setArg("keep_completed", "interval", formatInterval(d))
 }
 
 // KeepDead sets how long the queue keeps dead jobs before deleting them. A job that blocks a FIFO
 // group is not deleted. The default is 30 days.
 func KeepDead(d time.Duration) QueueOption {
-	return setDuration("keep_dead", d)
+	return setArg("keep_dead", "interval", formatInterval(d))
 }
 
 // DeadLetterQueue sets the queue that receives a new job whenever a job fails permanently. It must
@@ -109,7 +109,7 @@ func Setting[T string | int | bool | time.Duration | []string](name string, valu
 	case bool:
 		sqlType = "boolean"
 	case time.Duration:
-		return setDuration(name, v)
+		sqlType, text = "interval", formatInterval(v)
 	case []string:
 		sqlType, text = "text[]", textArray(v)
 	}

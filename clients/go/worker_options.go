@@ -107,7 +107,8 @@ func defaultWorkerName() string {
 // validate returns an error if an option is out of range.
 func (s *workerConfig) validate() error {
 	if s.heartbeatInterval < time.Millisecond {
-		return shortDurationError("HeartbeatInterval", s.heartbeatInterval)
+		return errors.New("jobq: HeartbeatInterval must be at least a millisecond: pass a " +
+			"duration such as 10*time.Second")
 	}
 	if s.maxJobs < 1 {
 		return errors.New("jobq: MaxJobs must be at least 1")
