@@ -47,13 +47,16 @@ async function produce(pool, duration) {
 async function main() {
 	const pool = new pg.Pool({ max: 4 });
 	for (let n = 0; n < workers; n++) {
-		new Worker({}, { queues: { q: 10 }, name: `worker ${n}` }).handle(job, () => sleep(50)).run();
+		new Worker({}, { queues: { q: 10 }, name: `worker ${n}` })
+			.handle(job, () => sleep(50))
+			.run();
 	}
 	await produce(pool, WARM_UP);
 	calls.clear();
 	const jobs = await produce(pool, seconds);
 	console.log(`calls per job (${jobs} jobs)|`);
-	for (const [name, count] of [...calls].sort()) console.log(`${name}|${(count / jobs).toFixed(2)}`);
+	for (const [name, count] of [...calls].sort())
+		console.log(`${name}|${(count / jobs).toFixed(2)}`);
 	process.exit(0);
 }
 

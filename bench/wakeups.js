@@ -29,7 +29,10 @@ async function dequeueLoop() {
 	for (;;) {
 		const { rows } = await client.query(DEQUEUE, [queue]);
 		for (const job of rows) {
-			const outcome = await handler(job.payload).then(() => 'complete', () => 'fail');
+			const outcome = await handler(job.payload).then(
+				() => 'complete',
+				() => 'fail',
+			);
 			await client.query(`SELECT jobq.${outcome}($1, $2)`, [job.job_id, job.token]);
 		}
 	}

@@ -18,7 +18,9 @@ async function main() {
 	await db.connect();
 	new Worker({}, { queues: { q: Math.max(jobs, 10) } }).handle(job, () => {}).run();
 	for (let call = 0; call < calls; call++) {
-		await (jobs === 1 ? job.enqueue(db, payload) : job.enqueueMany(db, Array(jobs).fill(payload)));
+		await (jobs === 1
+			? job.enqueue(db, payload)
+			: job.enqueueMany(db, Array(jobs).fill(payload)));
 		do await sleep(50);
 		while ((await db.query('SELECT FROM jobq_internal.job LIMIT 1')).rowCount > 0);
 	}

@@ -5,7 +5,9 @@
 const { Client } = require('pg');
 
 let stopping = false;
-process.on('SIGTERM', () => { stopping = true; });
+process.on('SIGTERM', () => {
+	stopping = true;
+});
 
 // The job handler. Its writes commit with the job's completion, so they apply exactly once.
 async function handle(client, payload) {
@@ -18,14 +20,20 @@ async function run(client, { job_id, token, payload }) {
 	try {
 		await client.query('BEGIN');
 		const result = await handle(client, payload);
-		await client.query('SELECT jobq.complete($1, $2, $3)',
-			[job_id, token, JSON.stringify(result)]);
+		await client.query('SELECT jobq.complete($1, $2, $3)', [
+			job_id,
+			token,
+			JSON.stringify(result),
+		]);
 		await client.query('COMMIT');
 	} catch (error) {
 		await client.query('ROLLBACK');
 		// If the lease was lost (JQ001 in error.code), the status is "lost".
-		const { rows } = await client.query('SELECT status FROM jobq.fail_many($1, $2, $3)',
-			[[job_id], [token], String(error)]);
+		const { rows } = await client.query('SELECT status FROM jobq.fail_many($1, $2, $3)', [
+			[job_id],
+			[token],
+			String(error),
+		]);
 		console.error(`job ${job_id}: ${rows[0].status}: ${error}`);
 	}
 }
@@ -35,7 +43,9 @@ async function main(queue) {
 	await client.connect();
 	while (!stopping) {
 		const { rows } = await client.query(
-			"SELECT job_id, token, payload FROM jobq.dequeue($1, worker => 'node')", [queue]);
+			"SELECT job_id, token, payload FROM jobq.dequeue($1, worker => 'node')",
+			[queue],
+		);
 		if (rows.length > 0) await run(client, rows[0]);
 		else await client.query("CALL jobq.wait(ARRAY[$1], '2 s')", [queue]);
 	}

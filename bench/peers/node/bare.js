@@ -20,6 +20,7 @@ exports.producer = async () => {
 	await db.connect();
 	return {
 		one: ({ data }) => db.query({ ...ONE, values: [JSON.stringify(data)] }),
-		many: (jobs) => db.query({ ...MANY, values: [JSON.stringify(jobs.map(({ data }) => data))] }),
+		many: (jobs) =>
+			db.query({ ...MANY, values: [JSON.stringify(jobs.map(({ data }) => data))] }),
 	};
 };

@@ -10,7 +10,11 @@ const onPostgres = process.env.PEERS_BULLMQ === 'postgres';
 const CONCURRENCY = 50;
 const settings = {
 	default: { worker: {}, jobs: {}, pool: {} },
-	tuned: { worker: { concurrency: CONCURRENCY }, jobs: { removeOnComplete: true }, pool: onPostgres ? { max: CONCURRENCY } : {} },
+	tuned: {
+		worker: { concurrency: CONCURRENCY },
+		jobs: { removeOnComplete: true },
+		pool: onPostgres ? { max: CONCURRENCY } : {},
+	},
 };
 
 const redis = { path: process.env.REDIS_SOCKET, password: process.env.PGPASSWORD };
@@ -29,7 +33,11 @@ exports.setup = async (variant) => {
 };
 
 exports.producer = async (variant) => {
-	const queue = new Queue('q', { connection: connection(variant), defaultJobOptions: settings[variant].jobs }, ...backend);
+	const queue = new Queue(
+		'q',
+		{ connection: connection(variant), defaultJobOptions: settings[variant].jobs },
+		...backend,
+	);
 	await queue.waitUntilReady();
 	return {
 		one: ({ data }) => queue.add('compare', data),
@@ -38,7 +46,12 @@ exports.producer = async (variant) => {
 };
 
 exports.work = async (variant, run) => {
-	const worker = new Worker('q', async (job) => run(job.data), { connection: connection(variant), ...settings[variant].worker }, ...backend);
+	const worker = new Worker(
+		'q',
+		async (job) => run(job.data),
+		{ connection: connection(variant), ...settings[variant].worker },
+		...backend,
+	);
 	worker.on('error', console.error);
 	await worker.waitUntilReady();
 };

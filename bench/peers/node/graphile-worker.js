@@ -14,7 +14,10 @@ const settings = { tuned, groups: tuned };
 const logger = new Logger(() => (level, message) => {
 	if (level === 'error') console.error(message);
 });
-const options = (variant) => ({ preset: { worker: { ...settings[variant], connectionString: process.env.PEERS_URL } }, logger });
+const options = (variant) => ({
+	preset: { worker: { ...settings[variant], connectionString: process.env.PEERS_URL } },
+	logger,
+});
 
 exports.setup = async (variant) => {
 	await runMigrations(options(variant));
@@ -26,11 +29,13 @@ exports.producer = async (variant) => {
 	return {
 		one: ({ data }) => utils.addJob('compare', data),
 		many: (jobs) =>
-			utils.addJobs(jobs.map(({ data, group }) => ({
-				identifier: 'compare',
-				payload: data,
-				queueName: group,
-			}))),
+			utils.addJobs(
+				jobs.map(({ data, group }) => ({
+					identifier: 'compare',
+					payload: data,
+					queueName: group,
+				})),
+			),
 	};
 };
 

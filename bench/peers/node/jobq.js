@@ -26,7 +26,11 @@ exports.producer = async () => {
 		many: (jobs) => {
 			const options = {};
 			if (jobs[0].group !== undefined) options.groupKeys = jobs.map(({ group }) => group);
-			return job.enqueueMany(db, jobs.map(({ data }) => data), options);
+			return job.enqueueMany(
+				db,
+				jobs.map(({ data }) => data),
+				options,
+			);
 		},
 	};
 };

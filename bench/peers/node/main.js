@@ -59,7 +59,7 @@ async function work() {
 		last.set(group, n);
 	});
 	setInterval(() => {
-		if (done !== told) say('done', told = done, disorder);
+		if (done !== told) say('done', (told = done), disorder);
 	}, 20);
 	say('ready');
 	process.stdin.resume().on('end', () => process.exit(0));

@@ -7,13 +7,21 @@ const { PgBoss } = require('pg-boss');
 const batches = { batchSize: 1000, burstWhenBatchFull: true, pollingIntervalSeconds: 0.5 };
 const settings = {
 	tuned: { boss: { useListenNotify: true }, queue: { notify: true }, work: batches },
-	groups: { boss: { useListenNotify: true }, queue: { notify: true, policy: 'key_strict_fifo' }, work: batches },
+	groups: {
+		boss: { useListenNotify: true },
+		queue: { notify: true, policy: 'key_strict_fifo' },
+		work: batches,
+	},
 	// NOTIFY prevents group commit, so use polling when jobs are enqueued individually.
 	polling: { boss: {}, queue: {}, work: batches },
 };
 
 async function boss(variant, more) {
-	const it = new PgBoss({ ...settings[variant].boss, ...more, connectionString: process.env.PEERS_URL });
+	const it = new PgBoss({
+		...settings[variant].boss,
+		...more,
+		connectionString: process.env.PEERS_URL,
+	});
 	it.on('error', console.error);
 	await it.start();
 	return it;
@@ -29,7 +37,11 @@ exports.producer = async (variant) => {
 	const it = await boss(variant, { supervise: false, schedule: false, useListenNotify: false });
 	return {
 		one: ({ data }) => it.send('q', data),
-		many: (jobs) => it.insert('q', jobs.map(({ data, group }) => ({ data, singletonKey: group }))),
+		many: (jobs) =>
+			it.insert(
+				'q',
+				jobs.map(({ data, group }) => ({ data, singletonKey: group })),
+			),
 	};
 };
 

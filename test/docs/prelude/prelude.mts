@@ -11,7 +11,9 @@ export const worker = new Worker(url, { queues: { '*': 10 } });
 export async function expect(query: string, want: string | number) {
 	let got = '';
 	for (let i = 0; i < 1200; i++) {
-		const result = await db.query(`SELECT array_to_string(ARRAY(${query})::text[], ',') AS got`);
+		const result = await db.query(
+			`SELECT array_to_string(ARRAY(${query})::text[], ',') AS got`,
+		);
 		got = result.rows[0].got;
 		if (got === String(want)) return;
 		await setTimeout(50);

@@ -18,9 +18,12 @@ const basic = { wait: () => sleep(20), insert: (data) => insert(data, pool), pay
 
 // Returns a producer that runs its jobs itself, one per slot at a time.
 const withoutQueue = (handler) => ({
-	many: (jobs) => Promise.all(range(slots).map(async () => {
-		while (jobs.length > 0) await handler(jobs.pop().data);
-	})),
+	many: (jobs) =>
+		Promise.all(
+			range(slots).map(async () => {
+				while (jobs.length > 0) await handler(jobs.pop().data);
+			}),
+		),
 });
 
 module.exports = { basic, insert, pool, range, slots, url, withoutQueue, workload };
