@@ -14,7 +14,7 @@ export class WorkerLimits {
 	#maxJobs;
 	#maxMemory;
 	#log;
-	#logged = false;
+	#stopReasonLogged = false;
 
 	constructor(
 		options: Pick<WorkerOptions, 'untilEmpty' | 'maxJobs' | 'maxMemory'>,
@@ -53,9 +53,9 @@ export class WorkerLimits {
 	}
 
 	markReached(reason: string): void {
-		if (!this.#logged)
+		if (!this.#stopReasonLogged)
 			this.#log.write('info', `the worker is no longer claiming jobs: ${reason}`);
-		this.#logged = true;
+		this.#stopReasonLogged = true;
 		this.stopReason ??= reason;
 	}
 }
