@@ -611,8 +611,8 @@ outcome_renew_referenced(bool prepare)
 			ereport(ERROR,
 					(errcode(ERRCODE_UNDEFINED_OBJECT),
 					 errmsg("could not determine whether job " INT64_FORMAT " completed", job->id),
-					 errdetail("This transaction added a dependency on the job, which has "
-							   "since been deleted or passed its retention period."),
+					 errdetail("This transaction added a dependency on the job, but the job has "
+							   "since been deleted, or its retention period has expired."),
 					 errhint("Commit within 30 minutes, or increase keep_completed.")));
 		if (prepare && lookup.outcome == OUTCOME_DEAD)
 			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
