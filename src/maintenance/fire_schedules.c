@@ -513,8 +513,8 @@ recently_replanned(DbSlot *db)
 }
 
 /*
- * Fire the schedules that are due. At startup, or when an immediate run was requested, verify their
- * next run times first.
+ * Fire the schedules that are due. At startup, or if this task was explicitly woken, first verify the
+ * schedules' next run times.
  */
 static void
 fire_schedules_run(TaskContext *task)

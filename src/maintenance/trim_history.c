@@ -46,7 +46,7 @@ typedef enum TrimStage
 } TrimStage;
 
 static TrimStage stage = STAGE_IDLE;
-static TimestampTz next_pass_at;       /* set at the end of a pass */
+static TimestampTz next_pass_at;       /* when to start the next pass */
 static TimestampTz earliest_needed_at; /* earliest time at which more rows expire */
 static TimestampTz last_pass_at = 0;
 static uint64 last_activity = 0; /* db->activity_count at the end of the last pass */

@@ -39,7 +39,7 @@
 #define WATCH_UNKNOWN 0
 #define WATCH_NONE 1
 #define WATCH_OWN_JOBS 2  /* open transactions reference only their own jobs */
-#define WATCH_REQUESTED 3 /* watched, but in-progress commits may not know yet */
+#define WATCH_REQUESTED 3 /* enabled, but commits already in progress may have missed the flag */
 #define WATCH_ACTIVE 4
 
 /* This transaction's list of DependencyAction */

@@ -347,7 +347,7 @@ class ResultWriter(threading.Thread):
             return [operation]
         if action is Action.FAIL and state.startswith("22"):
             failure = Fail(*operation.values)
-            if not failure.error.isascii():  # may not fit the database's encoding
+            if not failure.error.isascii():  # may not be representable in the database encoding
                 text = failure.error.encode("ascii", "backslashreplace").decode()
                 return [Operation(action, run, failure._replace(error=join_truncated([text])))]
             if failure.retry_in is not None:

@@ -46,7 +46,7 @@ def is_gevent_patched() -> bool:
 
 
 def start(name: str, function: Callable[[], None]) -> threading.Thread:
-    """Runs the function in an OS thread. Joining the result doesn't block other greenlets."""
+    """Runs the function in an OS thread. Joining that thread doesn't block other greenlets."""
 
     def in_pool() -> None:
         from gevent import getcurrent
