@@ -268,7 +268,7 @@ is($copy->safe_psql('postgres', "SELECT state FROM jobq.job($later)"),
 	'delayed', 'a job can be enqueued but is not promoted while jobq is disabled');
 verify_ok($copy, 'verify() passes on the copy');
 $session = JobqSession->new($copy);
-is($session->query('SHOW jobq.enabled'), 'off', 'a session is opened while jobq is disabled');
+is($session->query('SHOW jobq.enabled'), 'off', 'a new session sees jobq.enabled = off');
 $copy->append_conf('postgresql.conf', "jobq.enabled = on\n");
 $copy->reload;
 poll_until(
