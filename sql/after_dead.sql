@@ -149,7 +149,8 @@ SELECT * FROM fate;
 DROP PROCEDURE each_way, try;
 DROP TABLE fate;
 
--- An operator can start a stranded dependent with run_now(), or cancel it.
+-- If a job's dependency will never complete, an operator can start the job with run_now(), or
+-- cancel it.
 SELECT count(*) FROM jobq.enqueue_many('work', '["dead", "alive"]', max_attempts => 1);
 SELECT take('work', 2), failed('dead');
 SELECT jobq.enqueue('work', '"stays"', after => ids('dead', 'alive')) > 0 AS job;

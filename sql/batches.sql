@@ -44,7 +44,7 @@ SELECT done('1');
 COMMIT;
 SELECT states(), waits();
 SELECT take('work', 10);
--- A transaction can still add a member after completing the last ones.
+-- If a transaction completes a batch's last members, it can still add another before committing.
 BEGIN;
 SELECT done('1.1'), done('1.2');
 SELECT jobq.enqueue('work', '"1.2.1"', batch => :batch) > 0 AS job;
@@ -97,8 +97,8 @@ SELECT jobq.enqueue('work', to_jsonb(p || ' ' || n), batch => id(p), max_attempt
 SELECT take('work', 20);
 SELECT failed(p || ' 1'), done(p || ' 2') FROM unnest('{wait,cancel,run}'::text[]) p;
 SELECT states('back'), waits();
--- With 'cancel', the callback is cancelled only after the last member finishes. The batch then
--- rejects new members.
+-- With after_dead => 'cancel', the callback is cancelled only after the last member finishes. The
+-- batch then rejects new members.
 SELECT jobq.close_batch(id('cancel'));
 SELECT states('back'), done_all('cancel 3', 'cancel 4', 'cancel 5');
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, id('cancel'))),
@@ -108,7 +108,7 @@ SELECT jobq.close_batch(id('wait')), jobq.close_batch(id('run'));
 SELECT done_all('wait 4', 'run 4', 'wait 5', 'run 5');
 SELECT states('back'), waits();
 SELECT explained('wait');
--- With 'run', the callback can find the failed members in the dependencies view.
+-- With after_dead => 'run', the callback can find the failed members in the dependencies view.
 SELECT take('back');
 SELECT d.state, o.payload, o.last_error
 	FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id)
@@ -118,8 +118,8 @@ SELECT failed('run', '0');
 SELECT take('back'), waits();
 SELECT done('run');
 SELECT waits();
--- With 'wait', a dead member can be redriven and completed, but only run_now() gets the callback
--- past a cancelled member.
+-- With after_dead => 'wait', a dead member can be redriven and completed. If a member was
+-- cancelled, only run_now() can start the callback.
 SELECT jobq.redrive('work', ids('wait 1'));
 SELECT take('work'), done('wait 1');
 SELECT states('back'), waits();
@@ -308,7 +308,8 @@ SELECT state, result FROM jobq.dependencies WHERE job_id = :job ORDER BY result;
 SELECT jobq.complete(:job, :token);
 RESET ROLE;
 SELECT count(*) FROM jobq.dependencies WHERE job_id = :batch;
--- A member's result is recorded when a late worker completes it after it was marked dead.
+-- If a member dies because its lease expired, but its worker then completes it, the result is still
+-- recorded for the callback.
 SELECT jobq.open_batch('sums') AS late \gset
 SELECT jobq.enqueue('parts', '7', batch => :late) AS seven \gset
 SELECT job_id AS job, token FROM jobq.dequeue('parts', lease => '1 ms') \gset
@@ -377,7 +378,8 @@ DROP ROLE regress_jobq_batch;
 SELECT * FROM jobq_internal.dependency;
 SELECT * FROM left_over;
 
--- A callback's "after" dependency does not count as a member, even once it has finished.
+-- If a callback depends on a job through "after", that job does not count as a batch member, even
+-- once it has finished.
 SELECT jobq.create_queue('reserved');
 SELECT jobq.enqueue('reserved', unique_key => 'k', unique_for => '1 h') AS first \gset
 SELECT jobq.open_batch('reserved', after => ARRAY[:first]) AS callback \gset

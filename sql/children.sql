@@ -220,8 +220,8 @@ SET ROLE regress_jobq_worker;
 SELECT awaited('far', :'far'), done('far');
 RESET ROLE;
 
--- The outcomes of awaited non-child jobs survive their deletion. Here one job dies during the wait,
--- one was already dead, and a third was dead but is redriven and completes.
+-- If an awaited job is not a child, its outcome is still kept after it is deleted. Here one job
+-- dies during the wait, one was already dead, and a third was dead but is redriven and completes.
 CALL start('curious');
 CALL start('before', 'risky');
 CALL start('redriven', 'risky');
@@ -289,7 +289,8 @@ SELECT awaited('tested', kids('tested', 'd')), awaited('tested', kids('tested', 
 SELECT jobq.cancel(id('tested')), take('kids'), live();
 ROLLBACK;
 
--- A single commit cancels members at every level, even in a batch that after_dead cancelled.
+-- When a batch is cancelled, its members at every nesting level are cancelled in the same commit.
+-- So are the members of a batch that depends on it with after_dead => 'cancel'.
 SELECT jobq.create_queue('tree', keep_completed => '1000 days');
 SELECT jobq.open_batch('tree') AS top \gset
 SELECT jobq.enqueue('tree', batch => :top) AS member \gset

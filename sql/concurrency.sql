@@ -14,7 +14,8 @@ $$;
 CREATE FUNCTION fill(queue text, n int) RETURNS bigint LANGUAGE sql AS
 	$$SELECT count(*) FROM jobq.enqueue_many($1, (SELECT jsonb_agg(i) FROM generate_series(1, $2) i))$$;
 
--- concurrency limits the number of active jobs. Jobs that it holds back do not use an attempt.
+-- The concurrency setting limits the number of active jobs. Waiting for a slot does not use an
+-- attempt.
 SELECT jobq.create_queue('few', concurrency => 3);
 SELECT fill('few', 20);
 SELECT take('few');

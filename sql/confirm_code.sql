@@ -27,8 +27,8 @@ CALL jobq.wait_job(:waits);
 REASSIGN OWNED BY regress_jobq_admin TO regress_jobq_admin;
 SELECT count(*) AS problems FROM jobq.problems('1 day');
 
--- A function that another role creates under a dropped handler's name does not run, even if its
--- owner is changed later.
+-- If a handler's function is dropped and another role creates one with the same name, the new
+-- function is not run, even if its owner is changed later.
 DROP FUNCTION whoami;
 SET ROLE regress_jobq_leaver;
 CREATE FUNCTION whoami(jsonb) RETURNS text RETURN 'forged';
@@ -41,8 +41,8 @@ ALTER FUNCTION whoami OWNER TO regress_jobq_admin;
 REASSIGN OWNED BY regress_jobq_leaver TO regress_jobq_admin;
 SELECT kind, queue FROM jobq.problems('1 day');
 
--- A handler stays confirmed while the role that it runs as is unchanged. For a SECURITY DEFINER
--- function, that role is the owner.
+-- A handler does not need to be confirmed again as long as it runs as the same role. For a SECURITY
+-- DEFINER function, that role is the owner.
 SET ROLE regress_jobq_leaver;
 SET quote_all_identifiers = on;
 SELECT jobq.create_queue('own'), jobq.set_handler('own', 'whoami');

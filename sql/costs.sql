@@ -75,7 +75,7 @@ SELECT jobq.create_queue('each', group_rate_limit => 1, group_rate_interval => '
 SELECT fill('each', '{10,1}', 'a'), fill('each', '{0,2,3}', 'b');
 SELECT starts('each');
 SELECT starts('each');
--- alter_group() does not clear the group's rate limit debt.
+-- If a costly job has overdrawn its group's rate limit, alter_group() does not clear the debt.
 SELECT jobq.alter_group('each', 'a', weight => 2);
 BEGIN;
 SELECT jobq.test_settle();
@@ -123,7 +123,8 @@ ROLLBACK;
 SELECT fill('tested', '{5,5,5}');
 SELECT starts('tested');
 
--- Rate limit debt is capped at one day, or one rate_interval if that is longer.
+-- However much a job overdraws the rate limit, the debt delays later jobs by at most one day, or
+-- one rate_interval if that is longer.
 CREATE FUNCTION hours(queue text) RETURNS numeric LANGUAGE sql AS $$
 	SELECT coalesce(round(extract(epoch FROM jobq._next_start(ARRAY[queue], jobq.clock(),
 			'infinity') - jobq.clock()) / 3600),
@@ -135,12 +136,13 @@ SELECT jobq.create_queue('weekly', rate_limit => 7, rate_interval => '7 days');
 SELECT fill('huge', '{2147483647,1}'), fill('beside', '{1,1}'), fill('weekly', '{2147483647,1}');
 SELECT job_id AS job, token FROM jobq.dequeue('huge') \gset
 SELECT starts('weekly'), hours('weekly'), hours('huge'), hours('beside');
--- set_cost() refunds only what was actually charged, and is subject to the same cap.
+-- set_cost() refunds only what was actually charged, and cannot exceed the cap on rate limit debt.
 SELECT jobq.set_cost(:job, :token, 104);
 SELECT hours('beside');
 SELECT jobq.set_cost(:job, :token, 2147483647);
 SELECT hours('beside');
--- resume_queue() clears the debt at commit, but never refills the burst.
+-- If the rate limit is overdrawn, resume_queue() clears the debt at commit, but never refills the
+-- burst.
 BEGIN;
 SELECT jobq.resume_queue('huge');
 ROLLBACK;
@@ -149,7 +151,8 @@ SELECT jobq.resume_queue('huge');
 SELECT hours('huge'), starts('beside');
 SELECT jobq.resume_queue('beside');
 SELECT starts('beside');
--- Group debt is also capped at one day, and resume_group() clears it.
+-- An overdrawn group rate limit also delays jobs by at most one day, and resume_group() clears the
+-- debt.
 SELECT jobq.create_queue('ordered', group_rate_limit => 100),
 	jobq.create_queue('parallel', group_rate_limit => 100, group_concurrency => 2);
 SELECT fill(q, '{2147483647,2147483646,1}', 'a') FROM unnest('{ordered,parallel}'::text[]) q;

@@ -155,7 +155,7 @@ CALL crash('q', 4);
 SELECT take('q'), failed('a');
 SELECT take('q'), failed('a');
 SELECT * FROM q;
--- A max_attempts set on a dead job applies unchanged after the redrive.
+-- If max_attempts is changed while a job is dead, the job has exactly that limit after a redrive.
 SELECT jobq.alter_job(:a, max_attempts => 12), jobq.redrive('q');
 SELECT * FROM q;
 
@@ -225,8 +225,8 @@ SELECT released('j1', '1 h'),
 			jobq.suspend(job_id, token, 'go') s);
 SELECT * FROM q;
 
--- The quota also applies to a suspect that reaches the head of its group through cancel() or
--- complete_and_dequeue().
+-- When cancel() or complete_and_dequeue() makes a suspect the first job in its group, the
+-- per-worker limit on suspects still applies.
 CALL anew();
 SELECT fill('q', 3, 0, groups => 1);
 CALL crash('q', 2, batch => 3);
@@ -280,8 +280,8 @@ SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + '21 min') IS NOT NULL 
 CALL becomes_true($$SELECT active = 0 FROM jobq.queues$$);
 SELECT payload, attempt, max_attempts, crashes, last_error FROM jobq.jobs ORDER BY job_id;
 
--- With a full suspect quota, a dequeue reads as many pages for 3,000 suspects as for 40, give or
--- take an index level.
+-- When a worker already holds as many suspects as it may, skipping the others is cheap: a dequeue
+-- reads about as many pages with 3,000 suspects as with 40.
 CREATE FUNCTION claim_pages() RETURNS float8 LANGUAGE plpgsql AS $$
 DECLARE
 	before float8;

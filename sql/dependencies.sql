@@ -45,7 +45,8 @@ SELECT count(*) FROM jobq.enqueue_many('work',
 SELECT jobq.enqueue('work', '"last"', after => (SELECT array_agg(job_id) FROM jobq.jobs)) > 0 AS job;
 SELECT pending, ready FROM pending;
 SELECT take('work', 10), done('one');
--- Counting "last", there are more dependents than one commit resolves, so wait for the rest.
+-- Including the job "last", there are too many dependents to resolve in one commit. Wait for the
+-- scheduler to resolve the rest.
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT pending, ready FROM pending;
 SELECT count(*)

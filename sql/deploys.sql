@@ -12,8 +12,8 @@ CREATE VIEW deploys AS
 SELECT f.queue, d.version, round(extract(epoch FROM d.at - s.at) / 60) AS minute
 FROM jobq._queue_flow(true) f, unnest(f.versions, f.deployed_at) d (version, at), start s;
 
--- The first version is not a deploy. Neither is a restart, a missing version, or an old worker
--- that has only now reached the queue.
+-- No deploy is recorded for the first version reported, for a restart, for a worker without a
+-- version, or when a worker with an old version first uses the queue.
 CALL report(0, 'v1');
 CALL report(10, 'v1');
 CALL report(11, NULL);

@@ -41,7 +41,8 @@ COMMIT;
 SELECT jobq.create_queue('new');
 SELECT jobq.enqueue('new', group_key => 'g') > 0 AS in_group;
 
--- The restriction applies after any kind of jobq call, such as close_batch().
+-- After any kind of jobq call, such as close_batch(), a recreated extension cannot be used until
+-- the commit.
 SELECT jobq.open_batch('new') AS batch \gset
 BEGIN;
 SELECT jobq.close_batch(:batch);
@@ -51,7 +52,8 @@ SELECT jobq.create_queue('new');
 ROLLBACK;
 SELECT state FROM jobq.jobs WHERE job_id = :batch;
 
--- Calls that were rolled back to a savepoint do not trigger the restriction.
+-- If the earlier jobq calls were rolled back to a savepoint, the recreated extension is usable
+-- immediately.
 BEGIN;
 SAVEPOINT s;
 SELECT jobq.create_queue('undone');

@@ -58,7 +58,8 @@ RESET ROLE;
 DROP ROLE regress_jobq_old;
 SELECT count(*) FROM jobq.problems() WHERE kind = 'unusable_schedule';
 
--- Only the database owner can take over, and only from roles that no longer exist.
+-- Only the database owner can take over another role's queue with create_queue(), and only if that
+-- role no longer exists.
 SET ROLE regress_jobq_tenant;
 SELECT jobq.create_queue('q');
 SELECT jobq.create_queue('theirs');
@@ -75,8 +76,9 @@ SELECT jobq.set_handler('q', 'whoami'), run_now(ARRAY[:job]);
 CALL jobq.wait_job(:job);
 RESET ROLE;
 
--- A transaction locks a limited number of roles, and the scheduler updates pg_shdepend for the
--- rest.
+-- If one transaction makes many roles the owners of jobq objects, it adds pg_shdepend entries for
+-- only some of them, to limit the locks that it holds. The scheduler adds the rest after the
+-- commit.
 BEGIN;
 DO $$BEGIN
 	FOR n IN 1..120 LOOP

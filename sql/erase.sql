@@ -82,7 +82,8 @@ SELECT state, result FROM jobq.dependencies;
 SELECT delete_jobs(ARRAY[:live]), traces();
 SELECT delete_jobs(ARRAY[:dead]), traces();
 
--- A completed dependent does not keep results from being erased, even in a large purge.
+-- Once a dependent has completed, purging its dependencies erases their results, even in a large
+-- purge.
 SELECT jobq.open_batch('next') AS batch \gset
 SELECT count(jobq.enqueue('q', batch => :batch)), jobq.close_batch(:batch) FROM generate_series(1, 1001);
 SELECT count(jobq.complete(job_id, token, '"secret"')) FROM jobq.dequeue('q', 1000);

@@ -31,7 +31,7 @@ RESET ROLE;
 SELECT fail_next('timeout');
 TABLE listed;
 
--- A service's port is part of the kind, but its address and a client's port are not.
+-- The error kind keeps a service's port number, but masks IP addresses and ephemeral client ports.
 SELECT jobq._error_kind(error) FROM unnest(ARRAY['connect ECONNREFUSED 10.0.0.7:6379',
 	'dial tcp 10.0.0.8:443: refused', 'reset by 10.0.0.9:51234', 'at 03:15 in app.v1.min.js:42']) error;
 

@@ -53,8 +53,8 @@ COMMIT;
 CALL resolved();
 SELECT state, count(*) FROM jobq.jobs WHERE job_id > :revived GROUP BY 1 ORDER BY 1;
 SELECT jobq.cancel(:awaits), jobq.purge_queue('big', '{ready,completed}');
--- Dependents also see a second failure, even if the job has completed by the time they are
--- resolved.
+-- If a redriven job dies again, its new dependents follow their after_dead policy, even if the job
+-- has been redriven and completed by the time the scheduler reaches them.
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(4000), after => ARRAY[:revived], after_dead => 'cancel');
 BEGIN;
 SELECT jobq.fail(job_id, token, retry => false), jobq.redrive('root') FROM jobq.dequeue('root');

@@ -244,7 +244,8 @@ SELECT h.n, s.status
 		JOIN hand h USING (job_id)
 	ORDER BY n;
 SELECT * FROM each;
--- Without the scalar arguments, NULL elements mean no error message and the queue's backoff.
+-- If fail_many() is given no scalar fallbacks, a NULL error records no message, and a NULL delay
+-- uses the queue's backoff.
 SELECT count(*) FROM jobq.enqueue_many('each', '[1, 2, 3]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('each', 3);

@@ -42,7 +42,8 @@ SELECT * FROM graph('left');
 SELECT * FROM why('last');
 SELECT count(*) FROM unnest('{NULL,0,-1}'::bigint[]) id, jobq._graph(id);
 
--- A retried job no longer blocks anything, but a cancelled or deleted one does.
+-- Once the dead dependency is redriven, it is no longer reported as blocking. If it is then
+-- cancelled or deleted, it is reported again.
 SELECT jobq.redrive('work');
 SELECT * FROM why('last');
 SELECT jobq.cancel(job('top'));
@@ -51,7 +52,8 @@ SELECT status FROM jobq.delete_jobs(ARRAY[job('top')]);
 SELECT * FROM why('last');
 SELECT * FROM graph('last');
 
--- Unreadable jobs are not shown, counted or followed, in either direction.
+-- If the role cannot read a job, the graph neither shows nor counts it, and does not follow its
+-- edges in either direction.
 CALL add('source');
 CALL add('hidden', '{source}', 'secret');
 CALL add('near', '{hidden}');
@@ -71,7 +73,7 @@ RESET ROLE;
 DROP OWNED BY regress_graph_reader;
 DROP ROLE regress_graph_reader;
 
--- A dead member is found in the middle of a batch that is too large to read.
+-- Even when a batch is too large to read in full, a dead member in the middle of it is found.
 INSERT INTO labels SELECT 'batch', jobq.open_batch('work', name => 'batch');
 CALL add('report', '{batch}');
 SELECT count(jobq.enqueue('bulk', batch => job('batch'))) FROM generate_series(1, 2000);
@@ -83,7 +85,8 @@ SELECT * FROM graph('report');
 SELECT * FROM why('report');
 SELECT * FROM why('batch');
 
--- A long chain is cut off, but explain_job() still reaches its start.
+-- When a dependency chain is long, the graph is truncated, but explain_job() still finds the dead
+-- job at the start of the chain.
 CALL add('0');
 DO $$BEGIN FOR i IN 1..300 LOOP CALL add(i::text, ARRAY[(i - 1)::text]); END LOOP; END$$;
 SELECT take('work'), failed('0');

@@ -107,8 +107,8 @@ SELECT * FROM left_over;
 SELECT n, outcome('SELECT count(*) FROM jobq.dequeue(''batch'', group_batch => ' || n || ')')
 	FROM unnest('{0,-1,65,"NULL",64}'::text[]) n;
 
--- A group has one ticket and one turn, regardless of its size. The group that has waited longest
--- goes first.
+-- However many jobs a group has, it has only one ticket and one place in line. The group that has
+-- waited longest goes first.
 SELECT jobq.create_queue('turns');
 SELECT count(*)
 	FROM jobq.enqueue_many('turns', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 1000) n),

@@ -413,8 +413,8 @@ SELECT * FROM counts;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- A group is not blocked if its dead job is redriven, deleted, purged or skipped in the transaction
--- that failed it.
+-- A dead job normally blocks its group. If one transaction marks a job dead and then redrives,
+-- deletes, purges or skips it, the group must not be left blocked.
 SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped
 	FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
@@ -544,8 +544,8 @@ SELECT group_key, state FROM groups WHERE state <> 'idle';
 SELECT jobq.alter_group('rate', 's');
 SELECT take('rate'), done('s1');
 
--- When a job later in a group lease is cancelled, its failures move to the history, or are deleted
--- if the queue keeps none.
+-- If a cancelled job is not the first in its group's lease, its failures still move to the history,
+-- or are deleted if the queue keeps no history.
 SELECT jobq.create_queue('kept', on_retry => 'pass'),
 	jobq.create_queue('gone', on_retry => 'pass', keep_completed => '0');
 SELECT q, count(*)

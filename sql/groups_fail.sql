@@ -69,7 +69,7 @@ SELECT jobq.unblock_group('hold', 'e');
 SELECT group_key, state, jobs FROM groups ORDER BY 1;
 SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 'e';
 SELECT take('hold'), failed('e1', retry => false);
--- With 'skip', the group continues and the job stays dead.
+-- When unblock_group() is called with 'skip', the group continues and the job stays dead.
 SELECT jobq.unblock_group('hold', 'e', 'skip');
 SELECT take('hold'), failed('e2', retry => false);
 SELECT jobq.unblock_group('hold', 'e', head => 'skip');
@@ -266,7 +266,8 @@ SELECT DISTINCT last_error FROM jobs ORDER BY 1;
 SELECT * FROM jobq.verify();
 SELECT jobq.purge_queue('work', '{ready,delayed}');
 SELECT * FROM left_over;
--- release_many() reports a job as cancelled even if it is behind the job that released the lease.
+-- Releasing the first job in a group lease releases the others too. If one of them has a
+-- cancellation request, release_many() still reports it as cancelled.
 SELECT jobq.create_queue('behind');
 SELECT count(*) FROM jobq.enqueue_many('behind', '[1, 2, 3]', group_keys => '{g,g,g}');
 SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('behind', 3, group_batch => 3) \gset

@@ -95,7 +95,8 @@ SELECT extended('a');
 CALL later('20 min', 'a', 'delayed');
 SELECT done('a');
 
--- Rolled-back claims do not fail the later jobs, even when the first job dies and is skipped.
+-- When claims are rolled back, the later jobs in the group are not marked as failed, even if the
+-- first job dies and is skipped.
 SELECT jobq.alter_queue('q', max_attempts => 1, on_dead => 'skip');
 CALL fill();
 DO $$BEGIN FOR i IN 1 .. 3 LOOP PERFORM take('q', 3, 3); ROLLBACK; END LOOP; END$$;

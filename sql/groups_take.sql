@@ -64,7 +64,7 @@ SELECT take('rate'), failed('c1');
 SELECT wake_at > now() + interval '50 min' AS backoff FROM jobq.groups WHERE group_key = 'c';
 SELECT run_now(ARRAY[id('c1')]);
 SELECT take('rate', wait => '30 s'), done('c1');
--- Removing the queue's group rate limit lifts it for each group's next turn.
+-- Once the queue's group rate limit is removed, it no longer delays any group's next turn.
 SELECT jobq.alter_queue('rate', reset => '{group_rate_limit,group_rate_interval}');
 SELECT jobq.purge_queue('rate');
 SELECT count(*) FROM jobq.enqueue_many('rate', '["d1", "d2"]', group_keys => '{d,d}');
@@ -188,7 +188,7 @@ SELECT done('gold3');
 SELECT take('weights'), take('weights');
 SELECT done('lead1'), done('gold4'), done('tin2');
 CALL drain('weights', NULL);
--- An expired lease ends the group's round.
+-- If a weighted group's lease expires, the group loses its remaining turns in that round.
 SELECT fill(3);
 SELECT take('weights'), take('weights', lease => '1 ms');
 CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups WHERE group_key = 'gold'$$);

@@ -1,4 +1,5 @@
--- Potentially harmful fixes are commented out, and no queue hides another queue's worst problem.
+-- If a suggested fix could do harm, problems() returns it as an SQL comment. Also check that when
+-- one queue has many problems, the worst problems in other queues are still reported.
 \i sql/include/setup.sql
 \set ECHO none
 \i sql/include/rates.sql
@@ -7,8 +8,8 @@ CREATE VIEW shown AS SELECT queue, kind, masked(message) AS message, masked(fix)
 CREATE FUNCTION kill(queue text) RETURNS text LANGUAGE sql AS
 	$$SELECT jobq.fail(job_id, token, 'boom', retry => false) FROM jobq.dequeue(queue, group_batch => 1)$$;
 
--- end_leases() is unsafe for an unnamed worker, because it affects all unnamed workers, and for a
--- named worker that has since claimed another job.
+-- If a worker is unnamed, or has claimed another job in the meantime, the suggested end_leases()
+-- call is commented out. It would also affect the other unnamed workers, or the newer job.
 SELECT jobq.create_queue('silent', lease => '5 h'), jobq.create_queue('hung', lease => '30 days');
 SELECT fill('silent', '{1,1,1}'), fill('hung', '{1,1}');
 SELECT count(*)
@@ -19,7 +20,8 @@ SELECT count(*) FROM jobq.dequeue('silent', worker => 'w') a, jobq.dequeue('hung
 SELECT * FROM shown ORDER BY queue, message COLLATE "C";
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{silent,hung}'::text[]) q;
 
--- end_leases() is unsafe when a hung job shares its lease with a job that normally runs this long.
+-- If a hung job shares its lease with a job that normally takes a long time, the suggested
+-- end_leases() call is commented out.
 SELECT jobq.create_queue('mixed', lease => '30 days');
 SELECT count(jobq.enqueue('mixed', name => name)) FROM unnest('{export,mail}'::text[]) name, generate_series(1, 30);
 CREATE TABLE usual AS SELECT * FROM jobq.dequeue('mixed', 60);
@@ -30,14 +32,15 @@ SELECT jobq.enqueue('mixed', name => 'export') > 0, jobq.enqueue('mixed', name =
 SELECT count(*) FROM jobq.dequeue('mixed', 2, worker => 'w');
 SELECT pass('15 min');
 SELECT j.name, p.fix FROM jobq.problems() p, jobq.job(p.job_id) j WHERE p.kind = 'hung_job';
--- The fix stays commented out, because the second job may simply have been waiting for the first.
+-- After the slow export job completes, the suggested end_leases() call is still commented out. The
+-- mail job looks hung, but it may just have been waiting for the export to finish.
 SELECT jobq.complete(j.job_id, l.token)
 	FROM jobq.jobs j, jobq_internal.lease l WHERE j.name = 'export' AND j.state = 'active';
 SELECT fix FROM shown WHERE kind = 'hung_job';
 SELECT jobq.drop_queue('mixed', force => true);
 
--- run_schedule() is unsafe when the dead job has been deleted but was passed to a dead-letter
--- queue.
+-- If a schedule's dead job was passed to a dead-letter queue and then deleted, the suggested
+-- run_schedule() call is commented out.
 SELECT jobq.create_queue('rest'), jobq.create_queue('brief', dead_letter_queue => 'rest', keep_dead => '0');
 SELECT jobq.schedule('brief', '0 0 29 2 *', 'brief') IS NOT NULL, jobq.run_schedule('brief') > 0;
 SELECT kill('brief');
@@ -46,8 +49,8 @@ CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.dead_letters)');
 SELECT fix FROM shown WHERE kind = 'dead_schedule';
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{brief,rest}'::text[]) q;
 
--- redrive() is unsafe for a job that its FIFO group has skipped, or that was passed to a
--- dead-letter queue.
+-- If a dead job was skipped by its FIFO group or passed to a dead-letter queue, the suggested
+-- redrive() call is commented out.
 SELECT jobq.create_queue('skips', on_dead => 'skip'), jobq.create_queue('parallel', group_concurrency => 2);
 SELECT jobq.create_queue('morgue'), jobq.create_queue('copies', dead_letter_queue => 'morgue');
 SELECT fill('skips', '{1,1}', 'g'), fill('parallel', '{1}', 'g'), fill('copies', '{1}'), fill('copies', '{1}', 'g');
@@ -71,12 +74,14 @@ SELECT kill('billing');
 SELECT q, kind, fix_function FROM unnest('{billing,many}'::text[]) q, jobq.explain_queue(q) WHERE fix IS NOT NULL;
 SELECT masked(fix) FROM jobq.dead_letters d, jobq.explain_job(d.job_id) WHERE d.queue = 'billing' AND kind = 'dead';
 
--- Many older paused groups do not hide a blocked group, in the same queue or another.
+-- Even when many groups were paused earlier, problems() still reports a blocked group, whether it
+-- is in the same queue or in another.
 SELECT fill('many', '{1,1}', 'blocked');
 SELECT kill('many');
 SELECT queue, kind FROM shown WHERE kind = 'group_blocked' ORDER BY 1;
 
--- One queue's cool-downs, paused schedules and unusable schedules do not hide another queue's.
+-- When one queue has 100 problems of the same kind, problems() still reports that kind for a second
+-- queue. Check this for group cool-downs, paused schedules and unusable schedules.
 SELECT jobq.create_queue('first'), jobq.create_queue('second');
 CREATE VIEW crowd AS
 	SELECT CASE WHEN n <= 100 THEN 'first' ELSE 'second' END AS q, 'n' || n AS name

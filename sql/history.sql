@@ -37,7 +37,8 @@ BEGIN;
 SELECT count(*) FROM jobq_internal.history;
 SELECT jobq.test_clock('20 days 2 hours') > now() AS later;
 SELECT kind, regexp_replace(message, '\d+', 'N', 'g') AS message FROM jobq.problems() WHERE queue IS NULL;
--- If the overdue table is reused in the meantime, its new jobs are not deleted early.
+-- If a history table receives new jobs while it is overdue for truncation, those jobs are not
+-- deleted early.
 SELECT jobq.test_clock('20 days 8 hours') > now() AS later;
 SELECT finish('5 min');
 COMMIT;

@@ -94,7 +94,8 @@ SELECT count(*) FROM jobq.enqueue_many('mail',
 	{"n": "number", "order": 471142}, {"n": "quote", "say": "50% \"off\""}]');
 SELECT t, pages('mail', 'all', 10, has_text => t)
 	FROM unnest(ARRAY['ann@EXAMPLE.org', '7114', '% "off"', 'a_n', 'true']) t;
--- Large payloads use up more of a call's scan limit, but each job is still listed once.
+-- When payloads are large, a has_text search scans fewer jobs per call and needs more pages. Each
+-- matching job must still appear exactly once.
 SELECT count(jobq.enqueue('mail', jsonb_build_object('n', n, 'body', repeat('x', 250000) || n)))
 	FROM generate_series(1, 45) n;
 SELECT pages('mail', 'all', 50, has_text => 'x4'), outcome($$SELECT jobq.list_jobs('mail', has_text => '')$$);

@@ -65,7 +65,7 @@ SELECT count(jobq.pause_schedule('user 9')), count(jobq.resume_schedule('user 9'
 SELECT jobq.schedule('user 9', '@yearly', 'big', overlap => 'skip') IS NOT NULL;
 SELECT left(outcome($$SELECT jobq.run_schedule('user 9')$$), 5);
 
--- Monitoring keeps reading a dead run until a later run has completed.
+-- Once a later run has completed, monitoring stops checking the schedule's dead run.
 SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('tiny');
 SELECT jobq.run_schedule('z') IS NOT NULL;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('tiny');

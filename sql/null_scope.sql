@@ -1,4 +1,5 @@
--- A NULL argument, such as from a query that found no rows, never makes a call change everything.
+-- If an argument is NULL, for example because a subquery found no rows, a call that modifies data
+-- must not treat it as "all".
 \i sql/include/setup.sql
 \pset tuples_only on
 \pset format unaligned

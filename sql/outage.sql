@@ -56,8 +56,8 @@ SELECT queue, floor(value / 300) * 5 AS minutes
 SELECT fix FROM jobq.problems() \gexec
 SELECT starts('mail');
 
--- A job name with no history is reported as hung after an hour, or sooner if other jobs are
--- waiting. Those jobs are not also reported as a backlog.
+-- If no job with the same name has finished yet, a job is reported as hung after an hour, or sooner
+-- if others are waiting. The waiting jobs are not also reported as a backlog.
 SELECT jobq.enqueue('mail', name => 'export') > 0;
 SELECT job_id, token FROM jobq.dequeue('mail') \gset
 SELECT pass('40 min');
@@ -86,7 +86,8 @@ TABLE shown;
 SELECT outcome(ltrim(fix, '- ')) FROM jobq.problems();
 TABLE shown;
 
--- A job that would expire before its retry is reported, but no fix redrives it.
+-- If a failed job would expire before its retry, problems() reports it, but does not suggest a
+-- redrive.
 SELECT jobq.enqueue('shop', expires_in => '1 h') > 0;
 SELECT jobq.fail(job_id, token, 'down', retry_in => '2 h') FROM jobq.dequeue('shop');
 SELECT * FROM shown WHERE kind = 'dead_jobs';

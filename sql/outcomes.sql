@@ -29,8 +29,7 @@ BEGIN
 END
 $$;
 
--- A job that no longer exists, for whatever reason, is only accepted in "after" with after_dead =>
--- 'run'.
+-- If a job no longer exists, for whatever reason, depending on it requires after_dead => 'run'.
 CREATE TABLE forgotten (how text, id bigint);
 INSERT INTO forgotten
 	SELECT how,

@@ -36,8 +36,8 @@ TABLE unfinished;
 SELECT failed('a');
 SELECT take('q'), jobq.cancel(id('b'));
 
--- The key's new owner waits for both its dependencies and the outgoing job. run_now() skips only
--- the dependencies.
+-- If a new job takes the unique key of a cancelled job that is still running, it waits for that job
+-- as well as for its own dependencies. run_now() skips only the dependencies.
 SELECT jobq.enqueue('q', '"first"') AS first \gset
 SELECT jobq.enqueue('q', '"c"', unique_key => 'k', after => ARRAY[:first]) > 0;
 SELECT take('q'), done('first');
@@ -55,8 +55,8 @@ SELECT take('q'), failed('e', retry => false), put('no', 'skip') IS NULL;
 SELECT put('no') = id('e'), put('g', 'replace', 'g') > 0;
 SELECT take('q'), failed('f', retry => false);
 SELECT jobq.cancel(id('f'));
--- A replacement for an active job joins the backlog immediately if it is in the same group, and is
--- pending otherwise.
+-- When an active job is replaced, the new job joins the backlog immediately if both are in the same
+-- group. Otherwise it is pending.
 SELECT take('q'), put('h', 'replace', 'other') > 0;
 TABLE unfinished;
 SELECT put('h', 'replace', 'g') > 0;

@@ -88,7 +88,8 @@ SELECT jobq.enqueue('q') > 0;
 ALTER ROLE regress_jobq_admin NOSUPERUSER;
 \connect regress_jobq
 SELECT left(outcome($$SELECT jobq.enqueue('q')$$), 5);
--- A rolled-back ownership fix is not cached.
+-- If a transaction gives the object back to a superuser and then rolls back, the ownership check
+-- fails again. The successful check must not stay cached.
 BEGIN;
 ALTER FUNCTION jobq.fence OWNER TO :"bootstrap";
 SELECT jobq.enqueue('q') > 0;

@@ -84,7 +84,8 @@ SELECT take('q');
 SELECT jobq.alter_job(id('a4'), priority => -10) \g /dev/null
 SELECT jobq.cancel(id('urgent2'));
 CALL drain('q');
--- A dequeue returns fewer jobs rather than skip over a group's next priority level.
+-- If a group's next jobs have a different priority, a dequeue returns fewer jobs rather than take
+-- less urgent ones from another group.
 SELECT fill('q', 'a', 1, 1, 'first'), fill('q', 'a', 2, 2), fill('q', 'b', 2, 9);
 SELECT take('q', 4);
 SELECT take('q', 4);

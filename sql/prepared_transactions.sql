@@ -79,8 +79,8 @@ SELECT state FROM jobq.job(id('q'));
 COMMIT PREPARED 'regress_jobq_dependency';
 CALL becomes_true($$SELECT state = 'ready' FROM jobq.job(id('q'))$$);
 SELECT waits();
--- A prepared completion's outcome is retained beyond a short history, because an open transaction
--- may depend on the job.
+-- If a job is completed in a prepared transaction, its outcome is kept even after a short history
+-- retention period ends, because an open transaction may depend on the job.
 SELECT jobq.alter_queue('fresh', keep_completed => '1 s'), jobq.enqueue('fresh', '"brief"') AS job \gset
 SELECT take('fresh');
 BEGIN;

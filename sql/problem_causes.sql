@@ -57,8 +57,8 @@ CREATE TABLE taken AS
 	FROM unnest('{ordered,parallel}'::text[]) q,
 		jobq.dequeue(q, group_batch => 1, lease => '1 day') d;
 SELECT * FROM cause;
--- When dequeues stop, no_worker is reported only if no worker is known to be alive, since it may be
--- busy with another queue.
+-- If a queue has no recent dequeues but has a live worker, no_worker is not reported, since the
+-- worker may be busy with another queue. It is reported once the worker stops.
 SELECT bool_and(jobq.complete(job_id, token)) FROM taken;
 SELECT jobq.test_clock('2 hours 11 s') > now() AS later;
 SELECT jobq.report_worker('w', '{ordered,parallel}');

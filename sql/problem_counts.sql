@@ -24,13 +24,14 @@ FROM jobq._problems() p,
 WHERE p.kind = 'dead_jobs'
 ORDER BY p.jobs DESC;
 
--- Recent dead jobs hide neither the start of an outage nor an earlier outage.
+-- Even when many jobs have died recently, problems() still reports earlier outages, and the time at
+-- which each began.
 CALL die(7, 'disk full');
 CALL die(322, 'HTTP 503');
 CALL die(100, 'timeout');
 TABLE deaths;
 
--- Beyond the limit, the count is a lower bound, but the times remain exact.
+-- If there are too many dead jobs to count, the count is a lower bound, but the times remain exact.
 CALL die(5000, 'timeout');
 CALL die(2, 'bad input');
 TABLE deaths;

@@ -78,8 +78,8 @@ UPDATE jobq_internal.lease SET started = started - interval '30 min', lease_unti
 SELECT * FROM trouble();
 SELECT fix('silent_worker');
 SELECT ready, active FROM jobq.queues WHERE queue = 'video';
--- A group lease that already runs to its deadline is not reported as silent, because heartbeats do
--- not change it.
+-- If a group lease already lasts until the job's deadline, heartbeats do not change it, so its
+-- worker is not reported as silent.
 SELECT jobq.alter_queue('orders', group_lease => '1 hour', timeout => '70 min');
 SELECT job_id, token FROM jobq.dequeue('orders') \gset
 UPDATE jobq_internal.lease
@@ -196,8 +196,8 @@ SELECT * FROM trouble();
 SELECT fix('group_paused');
 SELECT * FROM trouble();
 
--- A role only sees problems for queues that it can read. Without any, it does not even see
--- server-wide problems.
+-- A role only sees problems for queues that it can read. If it cannot read any queue, it does not
+-- see server-wide problems either.
 CREATE ROLE regress_jobq_reader;
 CREATE ROLE regress_jobq_producer;
 SELECT jobq.grant_queue('mail', 'regress_jobq_reader', '{consume}'),

@@ -29,7 +29,8 @@ SET ROLE regress_jobq_dba;
 SELECT jobq.grant_queue('of dba', 'regress_jobq_shop', '{enqueue}');
 SET ROLE regress_jobq_shop;
 SELECT jobq.create_queue('of dba', 25), outcome($$SELECT jobq.create_queue('of dba', 5)$$);
--- The database owner also gets the error for another role's queue, but that role's members do not.
+-- create_queue() fails on another role's queue even for the database owner, but succeeds for
+-- members of the owning role.
 SET ROLE regress_jobq_dba;
 SELECT outcome($$SELECT jobq.create_queue('mail', 5)$$);
 SET ROLE regress_jobq_member;

@@ -245,7 +245,7 @@ SELECT count(*) FROM jobq_internal.failure;
 SELECT jobq.create_queue('bin');
 SELECT ready, delayed, active, dead, enqueued_total FROM jobq.queues WHERE queue = 'bin';
 
--- The functions work at every isolation level, and not in a read-only transaction.
+-- The queue functions work at every isolation level, but not in a read-only transaction.
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT jobq.create_queue('strict'), jobq.create_queue('strict');
 SELECT jobq.alter_queue('strict', max_attempts => 2), jobq.rename_queue('strict', 'stricter'),

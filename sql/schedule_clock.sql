@@ -26,8 +26,8 @@ TABLE runs;
 CALL advance('48 h');
 TABLE runs;
 
--- test_reset() moves the next runs back by itself, even for a schedule that has never fired. The
--- open transaction keeps the scheduler from helping.
+-- When test_reset() resets the clock, it also recomputes each schedule's next run, even if the
+-- schedule has never fired. Check before committing, so that the scheduler cannot have done it.
 SELECT count(jobq.schedule(name, '@hourly', 'q')) FROM unnest('{new,paused}'::text[]) name;
 SELECT jobq.pause_schedule('paused');
 BEGIN;

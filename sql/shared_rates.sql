@@ -11,8 +11,8 @@ SELECT jobq.create_queue('fast', rate_limit => 1, rate_interval => '1 h', rate_b
 	jobq.create_queue('none', concurrency => 10, limit_name => 'api');
 SELECT count(jobq.enqueue(queue)) FROM jobq.queues, generate_series(1, 20);
 
--- A job from the slow queue uses one unit of the shared rate, rather than blocking the others for a
--- day.
+-- When a job starts in the slow queue, it uses only one unit of the shared rate. The other queues
+-- do not have to wait out the slow queue's one-day interval.
 SELECT starts('slow'), starts('fast'), starts('none');
 SELECT jobq.test_clock('1 h') > now();
 SELECT starts('slow'), starts('none'), starts('fast');

@@ -64,7 +64,8 @@ SELECT count(*) FROM jobq._timeline(:job);
 SELECT outcome('SELECT jobq.rerun(' || :job || ')');
 RESET ROLE;
 
--- A schedule's run stays dead even after its report in the dead-letter queue completes.
+-- If a scheduled job dies, its run is still shown as dead after the corresponding job in the
+-- dead-letter queue completes.
 SELECT jobq.create_queue('morgue'), jobq.create_queue('night', max_attempts => 1, dead_letter_queue => 'morgue');
 SELECT jobq.schedule('report', '0 0 29 2 *', 'night') IS NOT NULL AS scheduled;
 SELECT last_job_state FROM jobq.schedules;

@@ -110,7 +110,7 @@ SELECT jobq.enqueue('work', '4', unique_key => 'w') > :w AS time_is_up;
 CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.unique_window');
 SELECT jobq.test_clock('0') \g /dev/null
 SELECT jobq.purge_queue('work');
--- A dead job's own reservation does not prevent its redrive.
+-- If a dead job's key is reserved by its own unique_for, the job can still be redriven.
 SELECT jobq.enqueue('work', '3', unique_key => 'dead', unique_for => '1 h', max_attempts => 1) AS dead \gset
 SELECT jobq.nack(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '4', unique_key => 'dead') = :dead AS in_the_window, jobq.redrive('work');
@@ -202,7 +202,7 @@ SELECT id = :b AS found, jobq.cancel(id), jobq.signal(id, 'go'), run_now(ARRAY[i
 SELECT split_part(outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'b'), priority => 1)$$), ' ', 1) AS altered;
 SELECT jobq.enqueue('orders', after => ARRAY[jobq.find_job('orders', 'b')], after_dead => 'run') AS dependent \gset
 SELECT state, delete_jobs(ARRAY[job_id]) FROM jobq.job(:dependent);
--- An unfinished job takes precedence over a reservation.
+-- If an unfinished job has the key, find_job() prefers it to a finished job that reserved the key.
 SELECT jobq.enqueue('orders', unique_key => 'b', on_conflict => 'replace') AS newer \gset
 SELECT jobq.find_job('orders', 'b') = :newer AS found_newer;
 -- The reservation remains after the job is deleted from the history.

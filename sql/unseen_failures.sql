@@ -59,8 +59,8 @@ SELECT jobq.pause_schedule('nightly');
 TABLE shown;
 SELECT jobq.unschedule('nightly');
 
--- Many cancelled dead jobs do not hide an older one. A dependent of an unlisted dead job is
--- reported separately.
+-- If a dead job is followed by too many newer ones to be listed, its dependent is reported
+-- separately. Once the newer ones are cancelled, the old dead job is reported again.
 SELECT jobq.alter_queue('night', reset => '{keep_dead}');
 SELECT jobq.enqueue('night') AS job \gset
 SELECT jobq.enqueue('night', after => ARRAY[:job]) > 0;
@@ -123,8 +123,8 @@ SELECT jobq.test_clock('2 days 4 h') > now();
 SELECT * FROM fixes(:job);
 SELECT jobq.drop_queue('orders', force => true);
 
--- A job with a timeout is still reported if it runs far longer than usual, and does not hide a
--- newer hung job.
+-- If a job runs far longer than usual, it is reported as hung even though it has a timeout. A hung
+-- job that started later is reported too.
 SELECT jobq.create_queue('slow', lease => '30 days');
 SELECT jobq.enqueue('slow', name => 'quick') > 0;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('slow');

@@ -38,7 +38,7 @@ TABLE answers;
 RESET ROLE;
 RESET session_replication_role;
 
--- Not even a role with the TRIGGER privilege can get rid of the guard.
+-- Not even a role with the TRIGGER privilege can remove the trigger that rejects direct writes.
 SET ROLE regress_jobq_granted;
 SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
 	'CREATE OR REPLACE TRIGGER write_guard BEFORE UPDATE ON jobq_internal.handler
