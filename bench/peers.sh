@@ -44,7 +44,8 @@ mkdir -p "$out"
 
 bash scripts/install-deps.sh demo
 bash bench/peers/install.sh
-. bench/peers/paths.sh # again, because Redis's library directory exists only after installation
+# Reload the paths, because Redis's library directory exists only after installation.
+. bench/peers/paths.sh
 . scripts/lib/server.sh
 [ -e "$PEERS_DIR/python.done" ] || jobq_die "could not install the Python packages; see $PEERS_DIR/python.log"
 

@@ -143,7 +143,8 @@ under_snapshot()
 			END { for (i = 1; i <= edge; i++) { a += v[i]; b += v[NR + 1 - i] } printf "%.0f %.0f\n", a * per / edge, b * per / edge }')"
 	note "  $side ${variant:-plain}: from $FIRST to $LAST jobs/s; backlog from $before to $after"
 	if [ "$variant" = producer ]; then
-		# The idle producer's job must be claimed once it commits, although newer jobs overtook it.
+		# Once the idle producer commits, its job must be claimed even though newer jobs have
+		# overtaken it.
 		session_say producer 'COMMIT;'
 		session_end producer
 		pgb 2 "$script" -t 400

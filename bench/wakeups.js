@@ -3,7 +3,8 @@
 //
 // Each worker runs one job at a time. It is either a Node.js Worker, which sleeps in CALL wait(),
 // or a loop around a blocking dequeue(). A wake-up is a voluntary context switch of a worker's
-// session or a jobq background process, so the statements that a job needs count, too.
+// session or a jobq background process, so the total also includes the statements that are executed
+// for each job.
 'use strict';
 
 const { readFileSync } = require('node:fs');
@@ -121,13 +122,15 @@ function retries() {
 	return trickle(0, delays);
 }
 
-// Enqueues a backlog. With a burst of 1, each of its jobs is due GAP after the previous start.
+// Enqueues a backlog under a rate limit. The burst size is 1, so each job is due GAP milliseconds
+// after the previous job starts.
 async function startRateLimit() {
 	handler = async () => {};
 	const setRate = 'SELECT jobq.alter_queue($1, rate_limit => $2, rate_burst => 1)';
 	await db.query(setRate, [queue, 1000 / GAP]);
 	await enqueue(100 * JOBS, now(), false);
-	await sleep(2500); // the backlog itself wakes every worker once
+	// Enqueueing the backlog wakes every worker once, so wait for them to settle.
+	await sleep(2500);
 }
 
 async function rateLimited() {

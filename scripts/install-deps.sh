@@ -26,8 +26,8 @@ die()
 	exit 1
 }
 
-# lacks MESSAGE PACKAGE...: exit with an error. If apt is available, show how to install the
-# packages.
+# lacks MESSAGE PACKAGE...: report a missing dependency and exit. If apt is available, show how to
+# install the packages.
 lacks()
 {
 	command -v apt-get >/dev/null && [ $# -gt 1 ] || die "$1"

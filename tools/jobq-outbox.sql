@@ -55,7 +55,8 @@ BEGIN
 		existing := existing || o.objid;
 	END LOOP;
 	PERFORM set_config('jobq_outbox.existing', existing::text, true);
-	-- This fails if another role has created the schema since the check.
+	-- CREATE SCHEMA deliberately fails if another role has created the schema since the check
+	-- above.
 	IF home IS NULL THEN
 		CREATE SCHEMA jobq;
 	END IF;
@@ -124,7 +125,7 @@ DECLARE
 	received int;
 	deleted int;
 BEGIN
-	-- This lock also excludes publish_outbox().
+	-- This lock also keeps publish_outbox() from running concurrently.
 	IF pg_try_advisory_xact_lock(hashtext('jobq'), hashtext('outbox')) THEN
 		PERFORM setval('jobq.outbox_trimmed', extract(epoch FROM clock_timestamp())::bigint);
 		received := jobq.received_age();
@@ -310,7 +311,8 @@ BEGIN
 	IF name NOT LIKE 'jobq\_outbox%' THEN
 		RAISE EXCEPTION 'replication slot name must begin with "jobq_outbox"' USING ERRCODE = 'invalid_parameter_value';
 	END IF;
-	PERFORM pg_advisory_xact_lock(hashtext('jobq'), hashtext('outbox')); -- excludes trim_outbox()
+	-- Keep trim_outbox() from running concurrently.
+	PERFORM pg_advisory_xact_lock(hashtext('jobq'), hashtext('outbox'));
 	received := jobq.received_age();
 	-- After this database is restored from a backup, a receiver that remembers its old position can
 	-- advance the slot past the end of our WAL. Such a slot is unusable, as it would skip all jobs
@@ -351,7 +353,8 @@ BEGIN
 END
 $$;
 
--- The client libraries call this on every enqueue. Queues exist only on the jobq server.
+-- The client libraries call this on every enqueue. It always returns false, because queues exist
+-- only on the jobq server.
 CREATE OR REPLACE FUNCTION jobq._can_create_queue(queue text) RETURNS boolean
 	LANGUAGE sql IMMUTABLE AS 'SELECT false';
 

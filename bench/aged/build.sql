@@ -47,7 +47,8 @@ BEGIN
 END
 $$;
 
--- Adds 500 finished and 100 waiting jobs per unit, with their share of everything else.
+-- Adds 500 finished and 100 waiting jobs per unit, plus a proportional number of jobs in the other
+-- states.
 CREATE PROCEDURE fill(queue text, units int, round int) LANGUAGE plpgsql AS $$
 BEGIN
 	FOR i IN 1 .. 5 LOOP

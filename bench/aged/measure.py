@@ -39,7 +39,8 @@ def measure(db, call):
         before, start = buffers_so_far(), time.perf_counter()
         call.run(db)
         seconds = time.perf_counter() - start
-        db.execute("SELECT")  # A statement with parameters is counted when the next one begins.
+        # pg_stat_statements doesn't count a parameterized statement until the next one begins.
+        db.execute("SELECT")
         return buffers_so_far() - before, seconds
 
 

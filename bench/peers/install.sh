@@ -73,7 +73,8 @@ install_redis()
 	"${redis_program[@]}" "$REDIS/bin/redis-server" --version
 }
 
-# Toxiproxy adds the cloud setting's network delay. Its version is fixed, since it is not a peer.
+# Toxiproxy adds network latency for the "cloud" runs. We pin its version, since it is not one of
+# the systems being compared.
 install_toxiproxy()
 {
 	GOBIN=$PEERS_DIR/toxiproxy go install github.com/Shopify/toxiproxy/v2/cmd/server@v2.11.0

@@ -130,7 +130,8 @@ class Peer:
         if program.process.returncode != 0:
             raise Failed(f"{program.name} failed")
         for key, value in json.loads(output).items():
-            self.results.setdefault(key, value)  # keeps the local setting's pool sizes
+            # Keep existing values, so that we report the pool sizes from the "local" runs.
+            self.results.setdefault(key, value)
         if self.queue != "jobq":  # jobq does not run jobs in a copied database
             template = f"peer_{PEERS.index(self)}"
             sql("postgres", f"CREATE DATABASE {template} TEMPLATE compare")

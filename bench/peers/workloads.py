@@ -20,7 +20,8 @@ SECONDS = float(os.environ["SECS"])
 SLOTS = {"local": 20, "cloud": 50}
 BATCH = 500
 MAX_GROWTH = 15  # maximum factor by which the backlog grows between rounds
-LONGER = {"river": 2.5}  # amortizes River's delay of up to 250 ms in recording completions
+# Run River for longer, to amortize its delay of up to 250 ms in recording completions.
+LONGER = {"river": 2.5}
 
 # Queries that count each queue's completed jobs, or its unfinished jobs if it keeps no history.
 COMPLETED = {

@@ -18,7 +18,8 @@ IMAGES = (".png", ".svg")
 LEXERS = {"signature": "sql", "conf": "ini"}
 
 FENCE = re.compile(r"^( *`{3,})(.*)\n((?:.*\n)*?)\1$", re.M)
-# Matches code too, so that a Go call such as Define[Email](name) isn't taken for a link.
+# Matches links and also code, so that we can skip Go calls such as Define[Email](name), which look
+# like links.
 LINK = re.compile(FENCE.pattern + r"|`[^`]*`|(?<=\]\()(?P<path>[^)#:\s]+)(?=[)#])", re.M)
 LIST_ITEM = re.compile(r"^- \[(.*?)\]\(([^)#]*)\)", re.M)
 TAB = re.compile(r"^<details(?: open)?><summary>(.*?)</summary>\n(.*?)^</details>", re.M | re.S)
@@ -41,7 +42,7 @@ def write(path, content):
 
 
 def convert_fence(fence):
-    """Drops the options that only the tests use."""
+    """Rewrites a fenced code block for the site, dropping the options that only the tests use."""
     language, *words = shlex.split(fence[2]) or ["text"]
     options = dict(word.partition("=")[::2] for word in words)
     title = " ".join(filter(None, [options.get("title"), "untested" in options and "(untested)"]))

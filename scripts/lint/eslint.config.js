@@ -45,7 +45,7 @@ module.exports = defineConfig([
 		rules: {
 			'no-use-before-define': 'off', // the compiler checks this, and knows about types
 			'max-len': ['error', { code: 100, tabWidth: 4 }], // Prettier doesn't wrap comments
-			// An async function without await turns an exception into a rejection.
+			// Allow async functions without await, which we use to turn exceptions into rejections.
 			'@typescript-eslint/require-await': 'off',
 			// Handlers can throw any value, and we pass it on unchanged.
 			'@typescript-eslint/only-throw-error': 'off',

@@ -19,7 +19,8 @@ echo '4 passed, 1 failed'
 exit 1
 END
 
-# shows TEXT COMMAND...: checks that the command prints TEXT while the suite is running, then fails.
+# shows TEXT COMMAND...: checks that the command prints TEXT while the suite is still running, and
+# that it eventually exits with an error.
 shows()
 {
 	local status

@@ -34,10 +34,10 @@ COMMENT ON VIEW jobq_internal.member_full IS
 'Adds each job''s state to jobq_internal.member. Used by the dependencies view, batch() and
 members().';
 
--- An uppercase dependency.ended means that the dependent stays pending in case on_job is redriven.
--- A redriven job can be running, or even finish again, before that row is updated, so we check its
--- current state. The second UNION branch covers pairs that no longer have a dependency row, either
--- because on_job completed or because the dependent started over.
+-- An uppercase letter in dependency.ended means that the dependent stays pending in case on_job is
+-- redriven. A redriven job can be running, or even finish again, before that row is updated, so we
+-- check its current state. The second UNION branch covers pairs that no longer have a dependency
+-- row, either because on_job completed or because the dependent started over.
 CREATE VIEW jobq.dependencies WITH (security_barrier) AS
 SELECT u.job_id, u.queue, u.on_job, u.state, u.waits, u.result
 FROM (

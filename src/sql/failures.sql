@@ -4,7 +4,8 @@
 -- marked dead, they move into a JSON array in its history or dead_letter row. We read directly from
 -- those three places, so retention and erasure need no special handling.
 
--- The planner expects 100 rows from jsonb_to_recordset(). This alias has a realistic estimate.
+-- An alias for jsonb_to_recordset() with a realistic row estimate. The planner assumes that the
+-- original returns 100 rows.
 CREATE FUNCTION jobq_internal.unnest_failures(failures jsonb)
 	RETURNS TABLE (attempt int, started_at timestamptz, finished_at timestamptz, worker text,
 		error text)
@@ -31,7 +32,8 @@ COMMENT ON FUNCTION jobq._live_state IS
 'Internal: returns an unfinished job''s state, much more cheaply than job(). Returns NULL if there
 is no such job that you can read.';
 
--- As in job_full, each branch joins the queue itself, so that a filter on its name uses an index.
+-- As in the job_full view, each UNION branch has its own join to the queue table, so that a filter
+-- on the queue name can use an index.
 CREATE VIEW jobq.failures WITH (security_barrier) AS
 SELECT u.job_id, u.queue, u.name, u.group_key, u.attempt, u.started_at, u.failed_at, u.worker,
 	CASE WHEN jobq_internal.may_read(u.queue_id, u.enqueued_by) THEN u.error END AS error,

@@ -50,7 +50,7 @@ Errors: 55000 if the group is not blocked. `retry` also raises 55000 if the dead
 exists, another job has its unique key, or another transaction is changing it.';
 
 -- A group's state is determined by which table holds its ticket. Idle groups have no job_group row,
--- so we get those that have their own settings from group_setting.
+-- so they appear only if they have a row in group_setting.
 --
 -- OFFSET 0 forces an index lookup per group. These tables are often empty when they are analyzed,
 -- and the planner would otherwise compare every group with every ticket. Leases are not indexed by
@@ -205,7 +205,7 @@ COMMENT ON COLUMN jobq.groups.blocked_reason IS
 both. A group paused while a worker holds it shows `paused` here while its state is still
 `leased`.';
 
--- This finds every group that fills two index pages, which takes fewer than 500 jobs.
+-- Find every group whose backlog fills at least two index pages. A backlog of 500 jobs always does.
 CREATE FUNCTION jobq_internal.long_backlogs()
 	RETURNS TABLE (queue_id int, group_id bigint, pages bigint)
 	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';
@@ -215,9 +215,8 @@ group_backlog index page, and the number of such pages. This includes every grou
 backlog. Errors: 55000 if the extension has changed.';
 
 -- Find the longest backlogs without counting every group's jobs. long_backlogs() reports every
--- group that fills two index pages, which takes fewer than 500 jobs; only some of the smaller
--- groups are considered. OFFSET 0 forces index lookups. We query the groups view once for all the
--- keys, because each scan of that view may read all leases.
+-- group with 500 or more jobs, but smaller groups may be missed. OFFSET 0 forces index lookups. We
+-- query the groups view once for all the keys, because each scan of that view may read all leases.
 CREATE VIEW jobq.biggest_groups WITH (security_barrier) AS
 SELECT q.name AS queue, d.*
 FROM jobq_internal.queue q
@@ -230,7 +229,8 @@ FROM jobq_internal.queue q
 				FROM (SELECT b.group_id
 						FROM jobq_internal.long_backlogs() b
 						WHERE b.queue_id = q.id
-							-- Only needed if the second half of the UNION misses some groups.
+							-- Skip this branch if the queue has so few groups that the other branch
+							-- of the UNION returns them all.
 							AND EXISTS (SELECT FROM jobq_internal.job_group g
 								WHERE g.queue_id = q.id OFFSET 500)
 						ORDER BY b.pages DESC

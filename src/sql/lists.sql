@@ -87,7 +87,8 @@ WITH walk AS (
 						ORDER BY n.group_seq) n ON true
 				WHERE in_group IS NULL OR g.group_key = in_group
 				UNION ALL
-				-- Delayed, suspended or pending jobs. A group's row represents its first job.
+				-- Delayed, suspended or pending jobs. If the delayed row belongs to a group, we
+				-- list the group's first job.
 				(SELECT NULL, d.visible_at, NULL, d.job_id, NULL,
 					CASE WHEN d.group_id > 0 THEN (
 						SELECT CASE WHEN n.not_before IS NOT NULL
@@ -197,7 +198,8 @@ WITH q AS (
 		-- Every row carries its sort keys for the cursor, but group_id or listed_key is set only if
 		-- the row represents a group in the requested state.
 		CROSS JOIN LATERAL (
-			-- All groups that have jobs or, when filtering by state, parked parallel groups.
+			-- All groups that have jobs. When filtering by state, this branch returns only parallel
+			-- groups that are parked (waiting for one of their leases to end).
 			SELECT g.group_key AS key, NULL::timestamptz AS at, NULL::bigint AS a,
 				NULL::bigint AS b, NULL::bigint AS group_id,
 				CASE WHEN in_state IS NULL OR in_state = (

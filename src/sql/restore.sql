@@ -6,7 +6,7 @@ CREATE FUNCTION jobq_internal.write_guard()
 COMMENT ON FUNCTION jobq_internal.write_guard IS
 'Internal: trigger that restricts direct writes to jobq''s tables to superusers.';
 
--- ALWAYS keeps a role that may set session_replication_role from bypassing the trigger.
+-- Use ENABLE ALWAYS, so that the trigger can't be bypassed by setting session_replication_role.
 DO $do$
 DECLARE
 	guarded regclass;
@@ -21,8 +21,9 @@ BEGIN
 END
 $do$;
 
--- If a restored handler's role does not exist, a role that later gets this name must not run the
--- handler. The dump is still restored, and adopt() lists the handlers to confirm.
+-- A restored handler may refer to a role that doesn't exist. Mark it as unconfirmed, so that it
+-- won't run as an unrelated role that is later created with that name. The restore still succeeds,
+-- and adopt() lists the handlers that need confirming.
 CREATE FUNCTION jobq_internal.unconfirm() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$

@@ -213,7 +213,7 @@ missed runs. For a manual pause, resume or run, the role that made the call.';
 
 -- A missed run, or a run whose job is dead or expired, is reported until a later job completes. A
 -- manual run or a redrive clears the problem immediately, as does cancelling or deleting the dead
--- job. Later jobs that were cancelled or deleted are ignored.
+-- job. If a later run's job was cancelled or deleted, that run is ignored.
 --
 -- We find the candidate schedules through three indexes, so healthy schedules are never read. ORDER
 -- BY steers the planner to the two partial indexes when it has no statistics.

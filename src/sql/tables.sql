@@ -320,7 +320,8 @@ CREATE TABLE jobq_internal.dependency (
 	on_job   bigint NOT NULL,
 	ended    "char",
 	since    bigint,
-	queue_id int -- job_id's queue, only for filtering the dependencies view
+	-- The queue that job_id belongs to. Used only to filter the dependencies view.
+	queue_id int
 );
 CREATE UNIQUE INDEX dependency_pkey ON jobq_internal.dependency (job_id, on_job);
 ALTER TABLE jobq_internal.dependency ADD PRIMARY KEY USING INDEX dependency_pkey;
@@ -328,7 +329,8 @@ CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
 CREATE INDEX dependency_queue ON jobq_internal.dependency (queue_id);
 -- Lets explain_job() and _graph() find a dead member without reading the rest of its batch.
 CREATE INDEX dependency_failed ON jobq_internal.dependency (job_id, on_job) WHERE ended IS NOT NULL;
--- Otherwise, a single large batch or fan-out would inflate the row estimates for every job ID.
+-- Override n_distinct, so that a single large batch or fan-out doesn't inflate the row estimates
+-- for every job ID.
 ALTER TABLE jobq_internal.dependency
 	ALTER job_id SET (n_distinct = -0.1), ALTER on_job SET (n_distinct = -0.1);
 COMMENT ON TABLE jobq_internal.dependency IS
@@ -339,8 +341,8 @@ depends on itself, which keeps its callback pending.
 - since: A logical timestamp from the job ID sequence, set if job_id does not reflect the row''s
   age. It is compared with jobq_internal.outcome.revived.';
 
--- A committing transaction resolves a limited number of dependents, and defers the rest to the
--- scheduler through this table.
+-- When a job finishes, the committing transaction updates only a limited number of the jobs that
+-- depend on it. A row in this table tells the scheduler to update the rest.
 CREATE TABLE jobq_internal.unresolved (
 	seq      bigint NOT NULL,
 	job_id   bigint NOT NULL,
@@ -370,7 +372,8 @@ CREATE TABLE jobq_internal.member (
 	in_after boolean NOT NULL,
 	child    boolean,
 	unknown  boolean,
-	queue_id int -- batch's queue, only for filtering the dependencies view
+	-- The queue that the batch belongs to. Used only to filter the dependencies view.
+	queue_id int
 );
 CREATE UNIQUE INDEX member_pkey ON jobq_internal.member (batch, job_id);
 ALTER TABLE jobq_internal.member ADD PRIMARY KEY USING INDEX member_pkey;
@@ -575,7 +578,8 @@ CREATE TABLE jobq_internal.failure (
 	started  timestamptz,
 	worker   text,
 	is_free  boolean NOT NULL DEFAULT false,
-	queue_id int, -- job_id's queue, only for listing a queue's failures
+	-- The queue that job_id belongs to. Used only to list a queue's failures.
+	queue_id int,
 	retry_at timestamptz
 );
 CREATE INDEX failure_job ON jobq_internal.failure (job_id, attempt);
@@ -606,8 +610,11 @@ CREATE TABLE jobq_internal.step (
 	signal     text COLLATE "C",
 	unique_key text COLLATE "C",
 	names      text[] COLLATE "C",
-	queue_id   int, -- set for kinds s, m and w, only for filtering the steps and signals views
-	attempt    int -- set for kind p
+	-- Set for steps, signals and waits (kinds s, m and w). Used only to filter the steps and
+	-- signals views.
+	queue_id   int,
+	-- The attempt that reported the progress. Set for progress rows (kind p).
+	attempt    int
 ) WITH (fillfactor = 70);
 CREATE UNIQUE INDEX step_pkey ON jobq_internal.step (job_id, kind, name);
 ALTER TABLE jobq_internal.step ADD PRIMARY KEY USING INDEX step_pkey;
@@ -731,7 +738,8 @@ BEGIN
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq_internal.%I '
 			'(queue_id, finished, id, created) WHERE failures IS NOT NULL',
 			part || '_failed', part);
-		-- With no primary key, deletes would otherwise fail under a FOR ALL TABLES publication.
+		-- These tables have no primary key, so they need a replica identity. Without one, deletes
+		-- would fail under a FOR ALL TABLES publication.
 		EXECUTE pg_catalog.format('ALTER TABLE jobq_internal.%I REPLICA IDENTITY FULL', part);
 		EXECUTE pg_catalog.format('COMMENT ON TABLE jobq_internal.%I IS %L', part,
 			'Finished jobs, partitioned by expiry. state: c completed, x cancelled, e expired.');
@@ -742,8 +750,8 @@ END
 $do$;
 CREATE INDEX history_far_expiry ON jobq_internal.history_far (expiry);
 
--- There is no unique key, so that transactions completing jobs never block each other here. If a
--- history table has several rows, the latest expiry wins.
+-- There is no unique key, so that transactions completing jobs never block each other here. If
+-- there are several rows for the same history table, the latest expiry wins.
 CREATE TABLE jobq_internal.history_expiry (
 	part   smallint NOT NULL CHECK (part BETWEEN 0 AND 31),
 	expiry timestamptz NOT NULL

@@ -52,9 +52,9 @@ BEGIN ATOMIC
 		SELECT DISTINCT u.job_id, u.from_job IS NULL AS dependent FROM jobq_internal.unresolved u
 		WHERE NOT u.cancels
 	),
-	-- Jobs that are waiting for other jobs. behind_outgoing has those that must wait for an
-	-- outdated job with the same unique key, and waiter has all that are pending or suspended in
-	-- await().
+	-- The next CTEs find jobs that are waiting for other jobs. behind_outgoing lists jobs that must
+	-- wait for an outdated job with the same unique key. waiter lists all jobs that are pending, or
+	-- are suspended in await().
 	behind_outgoing AS (
 		SELECT j.id AS job_id, o.id AS leaving
 		FROM jobq_internal.job o
@@ -400,8 +400,9 @@ BEGIN ATOMIC
 	FROM parallel_use u
 	WHERE u.counted <> u.leases + u.unreconciled
 	UNION ALL
-	-- A parked group is woken only when one of its leases is released, or by a queue-wide recheck
-	-- request. Absent such a request, it must be at its limit, or hold a lease and have no backlog.
+	-- A parked group has no ticket to claim, and is woken only when one of its leases is released
+	-- or the scheduler rechecks the whole queue. Unless a recheck has been requested, the group
+	-- must either be at its concurrency limit, or hold a lease and have no backlog.
 	SELECT 'group_parked',
 		format('Group %s should not be parked: it is using %s of %s leases and has %s.',
 		u.group_id, u.counted, u.concurrency,
@@ -627,7 +628,8 @@ BEGIN ATOMIC
 		OR (p.kind = 'm') <> (p.signal IS NOT NULL AND p.name ~ '^[0-9]{12}$')
 		OR (p.kind NOT IN ('i', 'm') AND p.wait IS NOT NULL)
 	UNION ALL
-	-- A wait resolved by a signal must have consumed exactly one signal, and any other wait none.
+	-- A wait that was resolved by a signal must have consumed exactly one signal. Other waits must
+	-- not have consumed any.
 	SELECT 'step',
 		format('The wait step "%s" in job %s consumed %s signals, but should have consumed %s.',
 		coalesce(p.wait, p.name), p.job_id, count(p.wait), count(p.outcome))

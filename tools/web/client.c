@@ -3,8 +3,8 @@
  *
  * A connection is busy while it is signing in or running a query, and each address or role may have
  * only a few busy connections. The rest are idle or still sending their request. When there are too
- * many connections, we close the oldest non-busy one from the address that has the most. A fixed
- * per-address limit wouldn't work, because behind a proxy all connections share one address.
+ * many connections, we close the oldest non-busy one from the address with the most connections. A
+ * fixed per-address limit wouldn't work, because behind a proxy all connections share one address.
  */
 #include <pthread.h>
 #include <stdio.h>

@@ -352,7 +352,8 @@ WITH request AS MATERIALIZED (
 	FROM jsonb_to_record($1::jsonb) r (cursors jsonb, since float8, until float8, step int,
 		name text, error_text text, error_hash text, bulk boolean)
 ), share AS (
-	-- Run a small probe to find the queues with many failures, and split the budget among them.
+	-- Run a small probe to find the queues with many failures, and divide the request's row limit
+	-- ("budget") among them.
 	SELECT greatest(20, (SELECT r.budget FROM request r) / greatest(count(f.next), 1))::int AS size
 	FROM request r, jsonb_each_text(r.cursors) c (queue, start_after),
 		jobq._list_failures(c.queue, to_timestamp(r.since), to_timestamp(r.until), c.start_after,

@@ -27,7 +27,8 @@ type riverSettings struct {
 var riverVariants = map[string]riverSettings{
 	"default": {MaxWorkers: 100},
 	"tuned":   {MaxWorkers: 2000, FetchCooldown: 2 * time.Millisecond, FetchPollInterval: 20 * time.Millisecond},
-	// With few slots, the cooldown limits throughput, so the workloads use the minimum.
+	// With few workers, River's fetch cooldown limits throughput, so the realistic workloads use
+	// the shortest cooldown allowed.
 	"short cooldown": {MaxWorkers: slots, FetchCooldown: time.Millisecond, FetchPollInterval: 20 * time.Millisecond},
 }
 

@@ -32,8 +32,8 @@ export class ApiError extends Error {
 	}
 }
 
-// Returns true if the application no longer accepts the user. Its own middleware can respond before
-// the mount does, with an error or a redirect to its login page.
+// Returns true if the user is no longer signed in to the host application. The application's
+// middleware may intercept our request, and respond with an error or a redirect to its login page.
 async function isSignedOut(response, reply) {
 	if (!response) {
 		// The CSP blocks a redirect to another origin, which looks like a network failure.

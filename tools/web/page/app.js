@@ -60,7 +60,8 @@ function currentRoute() {
 }
 
 // Loads a screen's data, plus the queues and problems that the menu and most screens use. Fetch the
-// queues ahead of the heavier queries, because a new database connection has to load them first.
+// queues ahead of the heavier queries, because a new database connection must load the queues
+// before it can run those queries.
 async function load(screen, params) {
 	const opened = screen === queue ? { queue: params[0] } : {};
 	const queues = await fetchRows('queues', opened);
@@ -179,8 +180,8 @@ function showSignIn(message) {
 
 // Returns the delay before the next refresh, in milliseconds. To keep the database load under 1% of
 // a core, we wait 200 times as long as the queries took. A cold connection or a busy server
-// inflates that time, so use the fastest of the last four refreshes, and wait one second until we
-// have four.
+// inflates that time, so use the fastest of the last four refreshes, or a fixed one-second delay if
+// there haven't been four yet.
 function nextRefreshDelay() {
 	recentQueryTimes.push(resetDatabaseTime());
 	if (recentQueryTimes.length < 4) return 1000;

@@ -22,7 +22,7 @@ const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 
 const byId = (id) => document.getElementById(id);
 
-// IDs are decimal strings, and can be too large for a number.
+// Job IDs are compared as decimal strings, because they can be too large for a JavaScript number.
 const oldestFirst = (a, b) => a.id.length - b.id.length || (a.id < b.id ? -1 : 1);
 
 // Cancelling or deleting a job can unblock others, which might start before we reach their batch.
@@ -86,7 +86,7 @@ function showText(...sentences) {
 	byId('question-text').textContent = escapeInvisible(sentences.filter(Boolean).join(' '));
 }
 
-// Returns why an operation skips a job, or null if it applies.
+// Returns the reason why the operation must skip this job, or null if the job is eligible.
 function skipReason(operation, job) {
 	if (!hasPrivilege(job.queue, 'manage')) return 'because you lack the manage privilege';
 	if (!operation.states.includes(job.state)) return operation.rule;

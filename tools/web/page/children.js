@@ -12,7 +12,8 @@ import { buttonGroup, nameLabel, reasonRow, stateIcon } from './components.js';
 
 const UNFINISHED_STATES = ['active', ...WAITING, 'waiting'];
 const STATES = ['completed', ...UNFINISHED_STATES, 'cancelled', 'expired', 'deleted', 'dead'];
-export const MAX_CHILDREN = 10000; // the "children" statement reads at most this many
+// The maximum number of child jobs that the "children" statement reads.
+export const MAX_CHILDREN = 10000;
 
 const countInStates = (children, states) =>
 	sum(

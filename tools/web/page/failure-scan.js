@@ -25,7 +25,8 @@ export const newScan = (queues, filter, startedAt) => ({
 	attempts: 0,
 	jobs: 0,
 	groups: new Map(),
-	truncated: false, // true if a response omitted its smallest groups
+	// True if the server left the least common failures out of a response.
+	truncated: false,
 	approximate: false, // true if we may have missed jobs that finished between pages
 	buckets: [],
 	latest: [],

@@ -95,7 +95,8 @@ const periodText = ({ since, until }) => describePeriod(since * 1000, until * 10
 
 const errorText = (row) => (session.payloads ? row.error || '(no error message)' : row.error_hash);
 
-// Builds a selection for bulk.js. "example" is a group that matches the filter.
+// Describes the matching jobs for bulkButton(). `example` is a group of failures that matches the
+// filter, and supplies the error text to display.
 function bulkSelection(queues, filter, example) {
 	const conditions = [
 		`jobs in ${formatList(queues)} that failed ${periodText(filter)}`,

@@ -122,7 +122,8 @@ export function fixButton(p, style) {
 				`Job requeued. The rest of group ${key} will run after it.`,
 			);
 		case 'end_leases': {
-			// With needs_decision, the fix may requeue more than p.jobs, so don't show a count.
+			// If needs_decision is set, end_leases() may requeue more jobs than the problem
+			// reports, so don't show a count.
 			const held = p.jobs && !p.needs_decision ? pluralize(p.jobs, 'job') : 'all jobs';
 			return makeButton(`Requeue ${held}`, retriedMessage, {
 				prompt: `Requeue ${held} held by ${key ?? 'unnamed workers'}?`,

@@ -79,7 +79,8 @@ function nodesAndEdges(jobs, current) {
 			edges.push({ from: key, to: id, member });
 		}
 		if (after) {
-			// If the set is also a fan-in, prefer the fan-in's counts, which include failed jobs.
+			// These dependents may already have a summary node as another job's dependencies. If
+			// so, keep that node, because its counts include failed jobs.
 			const key = `set ${after.set}`;
 			if (!collapsed.has(key))
 				collapsed.set(key, collapsedNode(key, after, 'dependent', 'dependents'));

@@ -43,8 +43,9 @@ export const STATS_WINDOW_SECONDS = 300; // averaging window for group and worke
 export const stuckGroupProblems = (problems) =>
 	problems.filter((p) => ['group_blocked', 'group_paused'].includes(p.kind));
 
-// q.oldest ignores jobs in blocked and paused groups. If such a group has been holding up jobs for
-// longer than q.oldest, returns that time in seconds. Otherwise, returns null.
+// The age of the queue's oldest ready job (q.oldest) ignores blocked and paused groups. If such a
+// group has been holding up jobs for longer than q.oldest, returns that time in seconds. Otherwise,
+// returns null.
 export function secondsBlocked(q, { at, problems }) {
 	const seconds = stuckGroupProblems(problems)
 		.filter((p) => p.queue === q.queue && p.waiting > 0 && p.began_at)

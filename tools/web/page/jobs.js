@@ -35,9 +35,12 @@ import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 
 export const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 export const FINISHED = ['completed', 'cancelled', 'expired'];
-export const STARTABLE = ['delayed', 'pending']; // a suspended job would just suspend again
-const BLOCKED_STATES = ['pending', 'suspended']; // waiting for other jobs or a signal
-const COUNT_LIMIT = 100; // the "waits" statement stops counting just past this
+// The states in which a job can be started early. A suspended job would just suspend again.
+export const STARTABLE = ['delayed', 'pending'];
+// The states in which a job is waiting for other jobs or for a signal.
+const BLOCKED_STATES = ['pending', 'suspended'];
+// The "waits" statement stops counting a job's dependencies once it exceeds this limit.
+const COUNT_LIMIT = 100;
 const selectedIds = new Set();
 
 // The [heading, cell renderer] for the time column on each state's tab.

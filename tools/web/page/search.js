@@ -48,8 +48,9 @@ function resultLink(found) {
 	}
 }
 
-// Returns the initial search state. `all` has the arguments for each list_jobs scan, `left` the
-// calls still to be made, `jobs` the matches so far, and `failed` the error messages by queue.
+// Returns the initial search state. `all` holds the arguments for each list_jobs scan, and `left`
+// holds the calls still to be made. Matches are collected in `jobs`, and each queue's error message
+// in `failed`.
 async function beginSearch(word) {
 	const queues = (await fetchRows('queues')).rows.filter((q) => q.reads);
 	const filters = [session.payloads && payloadFilter(word), { name: word }].filter(Boolean);

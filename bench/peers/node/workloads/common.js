@@ -16,7 +16,8 @@ async function insert(data, db) {
 // The handlers that use no queue features.
 const basic = { wait: () => sleep(20), insert: (data) => insert(data, pool), payload: () => {} };
 
-// Returns a producer that runs its jobs itself, one per slot at a time.
+// Returns a producer that calls the handler directly instead of enqueueing. Each slot runs one job
+// at a time.
 const withoutQueue = (handler) => ({
 	many: (jobs) =>
 		Promise.all(
