@@ -186,8 +186,8 @@ async function applyInBatches(operation, selection, { ids, skips }, isOpen) {
 		`${operation.past} ${pluralize(changed, 'job')}.`,
 		skipped > 0 && `Skipped ${pluralize(skipped, 'job')}.`,
 		sent > changed &&
-			`Of those, ${formatNumber(sent - changed)} had changed state ` +
-				`or had a lock or key conflict.`,
+			`Of those, ${formatNumber(sent - changed)} changed state in the meantime ` +
+				`or hit a lock or key conflict.`,
 		sent < ids.length && `Stopped with ${pluralize(ids.length - sent, 'job')} left.`,
 	];
 	showToast(outcome.filter(Boolean).join(' '), failure);

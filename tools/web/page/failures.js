@@ -98,9 +98,10 @@ const errorText = (row) => (session.payloads ? row.error || '(no error message)'
 // Describes the matching jobs for bulkButton(). `example` is a group of failures that matches the
 // filter, and supplies the error text to display.
 function bulkSelection(queues, filter, example) {
+	const named = filter.name ? `jobs named ${filter.name}` : 'jobs';
+	const jobs = filter.name === null ? 'unnamed jobs' : named;
 	const conditions = [
-		`jobs in ${formatList(queues)} that failed ${periodText(filter)}`,
-		filter.name === null ? 'without a name' : filter.name && `named ${filter.name}`,
+		`${jobs} in ${formatList(queues)} that failed ${periodText(filter)}`,
 		filter.error_hash && `with an error like “${errorText(example)}”`,
 		filter.error_text && `with “${filter.error_text}” in the error`,
 	];

@@ -28,7 +28,7 @@ export const rangeSeconds = () => (show48Hours ? 48 * 3600 : 3600);
 export const coveredPeriod = (f) =>
 	f.first_counted_at === f.began_at
 		? rangeName()
-		: `the time since ${formatMinute(f.first_counted_at)}`;
+		: `activity since ${formatMinute(f.first_counted_at)}`;
 
 export function rangeSwitch() {
 	return h(

@@ -426,7 +426,7 @@ function logPanel(job, lines) {
 				about: lines[0].more
 					? `up to line ${formatNumber(lines.at(-1).line_no)}; later lines are not shown`
 					: `${lines[0].line_no > 1 ? 'the last ' : ''}` +
-						`${pluralize(lines.length, 'line')}, all attempts`,
+						`${pluralize(lines.length, 'line')} across all attempts`,
 				aside: copyButton(
 					lines.map((line) => `${line.at} ${line.level ?? ''} ${text(line)}`).join('\n'),
 				),

@@ -83,11 +83,13 @@ function describeWait({ signals, jobs, dead, first_job, open }) {
 	const others = jobs < COUNT_LIMIT ? pluralize(jobs, 'job') : `${COUNT_LIMIT}+ jobs`;
 	const parts = [
 		signals && ['signal ', nameLabel(signals.join(' or '), null, 'mono')],
-		jobs > 0 && (jobs === 1 ? ['job ', jobLink(first_job)] : others),
-		dead && colored('dead', jobs === 1 ? 'which is dead' : 'some are dead'),
+		jobs > 0 && [
+			jobs === 1 ? ['job ', jobLink(first_job)] : others,
+			dead && [' ', colored('dead', jobs === 1 ? '(dead)' : '(some dead)')],
+		],
 		open && 'its batch to close',
 	].filter(Boolean);
-	return orDash(parts.length > 0 && parts.map((part, i) => [i > 0 && ', ', part]));
+	return orDash(parts.length > 0 && parts.map((part, i) => [i > 0 && ' and ', part]));
 }
 
 function checkbox(label, ids) {

@@ -192,7 +192,7 @@ function problemImpact(p, flow) {
 						p.waiting &&
 							affectsWholeQueue &&
 							growthPerMinute > 0 &&
-							`, about ${formatNumber(growthPerMinute)} more/min`,
+							`, up about ${formatNumber(growthPerMinute)}/min`,
 					],
 		),
 	];

@@ -92,7 +92,7 @@ function resultCount(rows, { left, jobs, failed }) {
 function jobPanel(search, at, word) {
 	const { all, left, jobs, failed } = search;
 	const byPayload = session.payloads ? `whose ${describePayloadFilter(word)}, or ` : '';
-	const about = `${byPayload}named “${word}”`;
+	const about = `${byPayload}whose name is “${word}”`;
 	const selection = {
 		queues: all.map((values) => values.queue),
 		description: `jobs in any queue ${about}`,

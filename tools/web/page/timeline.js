@@ -21,6 +21,7 @@ import {
 	icon,
 	jobLink,
 	jobName,
+	joinWithDots,
 	panel,
 	screenReaderOnly,
 	stateIcon,
@@ -345,23 +346,21 @@ export function timelinePanel(job, { at, timeline, children }) {
 			childRows(axis, childSpan),
 		);
 	const dead = sum(children, (c) => (c.state === 'dead' ? c.jobs : 0));
+	const elapsed = job.enqueued_at && formatElapsed(end - created);
 	const extent = job.finished_at
-		? `from enqueue until it finished at ${formatMinute(job.finished_at)}`
-		: 'since it was enqueued';
+		? `finished at ${formatMinute(job.finished_at)}, ${elapsed} after it was enqueued`
+		: `enqueued ${elapsed} ago`;
 	return panel(
 		{
 			heading: 'Timeline',
-			about:
-				(job.enqueued_at ? `${formatElapsed(end - created)} ${extent}` : '') +
-				(parts.length === MAX_TIMELINE_ENTRIES
-					? `, the last ${pluralize(MAX_TIMELINE_ENTRIES, 'event')}`
-					: '') +
-				(hasMoreChildren(children)
-					? `, the first ${formatNumber(MAX_CHILDREN)} child jobs`
-					: '') +
-				(dead > MAX_DEAD_CHILDREN
-					? `, up to ${MAX_DEAD_CHILDREN} of the dead child jobs`
-					: ''),
+			about: joinWithDots(
+				job.enqueued_at && extent,
+				parts.length === MAX_TIMELINE_ENTRIES &&
+					`showing the last ${pluralize(MAX_TIMELINE_ENTRIES, 'event')}`,
+				hasMoreChildren(children) &&
+					`showing the first ${formatNumber(MAX_CHILDREN)} child jobs`,
+				dead > MAX_DEAD_CHILDREN && `showing up to ${MAX_DEAD_CHILDREN} dead child jobs`,
+			),
 			aside: h('p', { class: 'push' }, 'Solid: running. Outlined: waiting.'),
 		},
 		h(
