@@ -61,7 +61,7 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 
 		if (store_lease_lock_job(tables->job, lease, i, job, LEASE_EXCLUSIVE, true) != TM_Ok)
 			continue;
-		xact_add_count(queue, COUNT_ACTIVE, -1);
+		xact_add_to_counter(queue, COUNT_ACTIVE, -1);
 		if (lease->group_id > 0)
 		{
 			group_lease_return_unstarted(&release, i, job, &attempt);
@@ -69,7 +69,7 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 		}
 		attempt.number--;
 		attempt.uncounted = true;
-		if (outgoing_job_check(tables->job, lease, i, job))
+		if (job_is_outgoing(tables->job, lease, i, job))
 			(void) transition_finish(tables, queue, job, OUTCOME_CANCELLED, &attempt);
 		else
 			transition_requeue(tables, queue, job, attempt.number, tables->now);

@@ -262,16 +262,16 @@ delete_visible_rows(JobqTable table_id, int32 queue_id, Snapshot snapshot)
 
 /* If another transaction has locked the row, add its XID to lockers. */
 static List *
-add_locker(List *lockers, StoreTable *table, TupleTableSlot *row)
+collect_row_locker(List *lockers, StoreTable *table, TupleTableSlot *row)
 {
 	TransactionId xid = store_get_blocking_xid(table, &row->tts_tid, LEASE_EXCLUSIVE);
 
 	return TransactionIdIsValid(xid) ? list_append_unique_oid(lockers, xid) : lockers;
 }
 
-/* Call add_locker() for each of the queue's rows in the given table. */
+/* Call collect_row_locker() for each of the queue's rows in the given table. */
 static List *
-add_lockers(List *lockers, JobqTable table_id, int32 queue_id)
+collect_table_lockers(List *lockers, JobqTable table_id, int32 queue_id)
 {
 	StoreTable *table = store_open_read(table_id);
 	Snapshot snapshot = store_get_snapshot();
@@ -279,16 +279,16 @@ add_lockers(List *lockers, JobqTable table_id, int32 queue_id)
 
 	store_queue_scan_begin(&scan, table, snapshot, queue_id);
 	while (store_queue_scan_next(&scan))
-		lockers = add_locker(lockers, table, scan.slot);
+		lockers = collect_row_locker(lockers, table, scan.slot);
 	store_queue_scan_end(&scan);
 	store_release_snapshot(snapshot);
 	store_close(table);
 	return lockers;
 }
 
-/* Like add_lockers(), but for jobq_internal.job, which cannot be scanned by queue. */
+/* Like collect_table_lockers(), but for jobq_internal.job, which cannot be scanned by queue. */
 static List *
-add_job_lockers(List *lockers, int32 queue_id)
+collect_job_lockers(List *lockers, int32 queue_id)
 {
 	StoreTable *table = store_open_read(TABLE_JOB);
 	Snapshot snapshot = store_get_snapshot();
@@ -301,7 +301,7 @@ add_job_lockers(List *lockers, int32 queue_id)
 		CHECK_FOR_INTERRUPTS();
 		if (store_job_fetch(table, snapshot, DatumGetInt64(jobs->dvalues[i]), NULL,
 							table->read_slot))
-			lockers = add_locker(lockers, table, table->read_slot);
+			lockers = collect_row_locker(lockers, table, table->read_slot);
 	}
 	store_release_snapshot(snapshot);
 	store_close(table);
@@ -317,7 +317,8 @@ void
 drop_queue_wait_for_lockers(QueueInfo *queue)
 {
 	int32 queue_id = queue->id;
-	List *lockers = add_job_lockers(add_lockers(NIL, TABLE_LEASE, queue_id), queue_id);
+	List *lockers =
+		collect_job_lockers(collect_table_lockers(NIL, TABLE_LEASE, queue_id), queue_id);
 	ListCell *lc;
 
 	if (lockers != NIL)
@@ -325,10 +326,10 @@ drop_queue_wait_for_lockers(QueueInfo *queue)
 		queue_drop_stop_claims(queue);
 		executor_slot_cancel_queue(MyDatabaseId, queue_id);
 	}
-	lockers = add_lockers(lockers, TABLE_READY, queue_id);
-	lockers = add_lockers(lockers, TABLE_DELAYED, queue_id);
-	lockers = add_lockers(lockers, TABLE_BLOCKED_GROUP, queue_id);
-	lockers = add_lockers(lockers, TABLE_DEAD_LETTER, queue_id);
+	lockers = collect_table_lockers(lockers, TABLE_READY, queue_id);
+	lockers = collect_table_lockers(lockers, TABLE_DELAYED, queue_id);
+	lockers = collect_table_lockers(lockers, TABLE_BLOCKED_GROUP, queue_id);
+	lockers = collect_table_lockers(lockers, TABLE_DEAD_LETTER, queue_id);
 	foreach (lc, lockers)
 		XactLockTableWait(lfirst_oid(lc), NULL, NULL, XLTW_None);
 	list_free(lockers);

@@ -166,7 +166,7 @@ delete_finished_job(JobAdminState *admin, int64 id)
 		outcome_save_before_delete(job->row);
 	else if (queue)
 	{
-		xact_add_count(queue, COUNT_DEAD, -1);
+		xact_add_to_counter(queue, COUNT_DEAD, -1);
 		outcome_record_dismissal(job->row);
 		key = slot_datum(job->row, Anum_dead_letter_group_key, &isnull);
 		if (!isnull)
@@ -724,7 +724,7 @@ jobq_run_now(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = check_call_allowed("run_now", CALL_WRITES);
 	int n;
-	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
+	int64 *ids = arg_sorted_unique_ids(fcinfo, 0, "job_ids", &n);
 	const char **statuses = palloc(n * sizeof(char *));
 	JobAdminState admin;
 
@@ -751,7 +751,7 @@ jobq_delete_jobs(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = check_call_allowed("delete_jobs", CALL_WRITES);
 	int n;
-	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
+	int64 *ids = arg_sorted_unique_ids(fcinfo, 0, "job_ids", &n);
 	const char **statuses = palloc(n * sizeof(char *));
 	JobAdminState admin;
 

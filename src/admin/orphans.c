@@ -21,7 +21,7 @@
 
 /* Return true if the queue exists, is orphaned, and may be taken over by the current user. */
 bool
-orphan_can_take_over(const text *name)
+orphan_can_take_over_queue(const text *name)
 {
 	QueueInfo *queue = queue_find(name);
 
@@ -31,10 +31,10 @@ orphan_can_take_over(const text *name)
 /*
  * Transfer an orphaned queue and its orphaned schedules to the current user. Orphaned handlers are
  * marked unconfirmed instead, because only set_handler() may choose the role that a function runs
- * as. The caller must have checked orphan_can_take_over() while holding the queue name lock.
+ * as. The caller must have checked orphan_can_take_over_queue() while holding the queue name lock.
  */
 void
-orphan_take_over(const text *name)
+orphan_take_over_queue(const text *name)
 {
 	static SpiStatement update = {
 		.sql = "WITH q AS (UPDATE jobq_internal.queue SET owner = $2 WHERE id = $1),"

@@ -25,7 +25,7 @@
 #include "transaction/xact.h"
 
 /* Which job states to purge. */
-typedef struct PurgeStates
+typedef struct JobStatesToPurge
 {
 	bool ready;
 	bool delayed;
@@ -34,14 +34,14 @@ typedef struct PurgeStates
 	bool dead;
 	bool completed;
 	bool lost;
-} PurgeStates;
+} JobStatesToPurge;
 
 /*
  * Parse the states argument. Raises 22023 for 'active' or an unknown state, and 22004 for a null
  * element.
  */
 static void
-parse_states_arg(FunctionCallInfo fcinfo, PurgeStates *states)
+parse_states_arg(FunctionCallInfo fcinfo, JobStatesToPurge *states)
 {
 	char **names;
 	int n;
@@ -131,7 +131,7 @@ purge_waiting_jobs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
 			continue;
 		if (ticket->group_id > 0 || !store_try_delete(table, &ticket->tid, snapshot))
 			continue; /* group tickets are deleted at commit, if the group is empty */
-		xact_add_count(queue, state, -1);
+		xact_add_to_counter(queue, state, -1);
 		if (table_id == TABLE_READY)
 			xact_record_removed_ticket(queue, ticket->lane, ticket->priority, ticket->seq);
 		if (++n == STORE_BATCH_SIZE)
@@ -173,7 +173,7 @@ purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot
 			break; /* this job and all later ones are ready */
 		if (backlog_counter(&row) != state || !store_try_delete(backlog, &row.tid, snapshot))
 			continue;
-		xact_add_count(queue, state, -1);
+		xact_add_to_counter(queue, state, -1);
 		backlog_record_change(queue, key, false);
 		fresh_snapshot = store_get_snapshot();
 		if (store_job_fetch(tables->job, fresh_snapshot, row.job_id, &row.job_tid, job) &&
@@ -273,7 +273,7 @@ purge_dead_jobs(QueueInfo *queue, int64 max_jobs)
 	store_queue_scan_end(&scan);
 	store_release_snapshot(snapshot);
 	store_close(table);
-	xact_add_count(queue, COUNT_DEAD, -ndeleted);
+	xact_add_to_counter(queue, COUNT_DEAD, -ndeleted);
 	return ndeleted;
 }
 
@@ -328,7 +328,7 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = check_call_allowed("purge_queue", CALL_WRITES);
 	QueueInfo *queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
-	PurgeStates states;
+	JobStatesToPurge states;
 	int64 max_jobs = arg_int32_range(fcinfo, 2, "max_jobs", 0, 1, PG_INT32_MAX);
 	int64 remaining = max_jobs;
 

@@ -246,7 +246,7 @@ queue_setting_equal(const QueueSettings *a, const QueueSettings *b, QueueSetting
 }
 
 static bool
-is_default(const QueueSettings *settings, QueueSettingId s)
+setting_is_default(const QueueSettings *settings, QueueSettingId s)
 {
 	QueueSettings defaults;
 
@@ -279,13 +279,13 @@ queue_settings_check_applicable(const QueueSettings *specified, const QueueSetti
 		{SETTING_GROUP_RATE_INTERVAL, SETTING_GROUP_RATE_LIMIT}};
 
 	for (size_t i = 0; i < lengthof(rates); i++)
-		if (!specified->isnull[rates[i][0]] && !is_default(specified, rates[i][0]) &&
+		if (!specified->isnull[rates[i][0]] && !setting_is_default(specified, rates[i][0]) &&
 			settings->isnull[rates[i][1]])
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("%s requires %s", setting_info[rates[i][0]].name,
 								   setting_info[rates[i][1]].name)));
 	for (QueueSettingId s = SETTING_ON_RETRY; s <= SETTING_ON_DEAD; s++)
-		if (!specified->isnull[s] && is_default(specified, s))
+		if (!specified->isnull[s] && setting_is_default(specified, s))
 			require_ordered_groups(settings, s);
 }
 

@@ -52,7 +52,7 @@
 
 /* Hash a queue name for use in a lock tag. A collision merely causes unnecessary waiting. */
 static uint32
-name_hash(const text *name)
+hash_queue_name(const text *name)
 {
 	return hash_bytes((const unsigned char *) VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name));
 }
@@ -64,8 +64,8 @@ name_hash(const text *name)
 void
 queue_lock_name(const text *name, LOCKMODE mode)
 {
-	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), name_hash(name), QUEUE_NAME_LOCK_SUBID,
-					   mode);
+	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), hash_queue_name(name),
+					   QUEUE_NAME_LOCK_SUBID, mode);
 }
 
 /*
@@ -78,8 +78,8 @@ queue_lock_name_and_grants(const text *name)
 {
 	LOCKTAG tag;
 
-	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, installation_table_oid(TABLE_QUEUE), name_hash(name),
-					   QUEUE_NAME_LOCK_SUBID);
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, installation_table_oid(TABLE_QUEUE),
+					   hash_queue_name(name), QUEUE_NAME_LOCK_SUBID);
 	grants_lock();
 	while (LockAcquire(&tag, ExclusiveLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
 	{
@@ -343,7 +343,7 @@ propagate_settings_change(const text *name)
 	cool_down_inherit(queue);
 
 	/* Adding zero forces the dead job count to be checked against the new alert_dead setting. */
-	xact_add_count(queue, COUNT_DEAD, 0);
+	xact_add_to_counter(queue, COUNT_DEAD, 0);
 	/* A limit may have been raised, which can also affect other queues that share it. */
 	xact_request_wake_all(queue);
 	spi_begin(&scope);
@@ -685,7 +685,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	 */
 	if (on_conflict != CONFLICT_ERROR && name_is_taken(name, keep_existing))
 	{
-		if (keep_existing || (!orphan_can_take_over(name) &&
+		if (keep_existing || (!orphan_can_take_over_queue(name) &&
 							  !queue_needs_update(name, &specified, dead_letter_queue, reset)))
 			PG_RETURN_BOOL(false);
 		(void) privileges_require_queue(name, PRIVILEGE_MANAGE);
@@ -698,8 +698,8 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 		xact_record_queue_create(queue_by_name(name));
 	if (!created && on_conflict == CONFLICT_ERROR)
 		report_duplicate_queue(name);
-	if (!keep_existing && orphan_can_take_over(name))
-		orphan_take_over(name);
+	if (!keep_existing && orphan_can_take_over_queue(name))
+		orphan_take_over_queue(name);
 	if (!created && !keep_existing &&
 		queue_needs_update(name, &specified, dead_letter_queue, reset))
 		alter_queue_internal(name, &specified, dead_letter_queue, reset);
@@ -777,7 +777,7 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 								"jobq.create_queue().")));
 	xact_call_begin(db);
 	/* Lock the names in hash order, so that concurrent renames cannot deadlock. */
-	ascending = name_hash(name) < name_hash(new_name);
+	ascending = hash_queue_name(name) < hash_queue_name(new_name);
 	queue_lock_name(ascending ? name : new_name, ExclusiveLock);
 	queue_lock_name(ascending ? new_name : name, ExclusiveLock);
 	(void) privileges_require_queue(name, PRIVILEGE_OWNER);

@@ -281,7 +281,7 @@ restore_dead_job(RedriveState *state, TupleTableSlot *dead)
 	if (!insert_job(state, job) ||
 		(!unkeyed && store_delete(state->dead_table, &dead->tts_tid, true) != TM_Ok))
 		return NULL;
-	xact_add_count(state->queue, COUNT_DEAD, -1);
+	xact_add_to_counter(state->queue, COUNT_DEAD, -1);
 	outcome_record_revival(state->queue, dead);
 	restore_failures(state->queue->id, &origin, dead);
 	steps = slot_datum(dead, Anum_dead_letter_steps, &no_steps);
@@ -499,7 +499,7 @@ jobq_redrive(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = check_call_allowed("redrive", CALL_WRITES);
 	int n = 0;
-	int64 *ids = arg_id_set(fcinfo, 1, "job_ids", &n);
+	int64 *ids = arg_sorted_unique_ids(fcinfo, 1, "job_ids", &n);
 	bool all_jobs = n == 1 && ids[0] == 0 && ARR_LBOUND(PG_GETARG_ARRAYTYPE_P(1))[0] == 0;
 	QueueInfo *queue;
 	int32 max_jobs;

@@ -47,8 +47,9 @@
 #include "transaction/xact.h"
 
 /*
- * Maximum number of sync_role() calls per transaction. Each grant uses a lock table entry, and each
- * scan for a role's rows has to skip over the tuples that the transaction has already deleted.
+ * Maximum number of sync_role_dependency() calls per transaction. Each grant uses a lock table
+ * entry, and each scan for a role's rows has to skip over the tuples that the transaction has
+ * already deleted.
  */
 #define MAX_SYNCS_PER_XACT 50
 
@@ -56,18 +57,18 @@
 #define ACL_LOCK_SUBID 1
 
 /* A table in which each row is owned by a role. */
-typedef struct OwnedTable
+typedef struct TableWithRowOwners
 {
 	const char *name;
 	const char *owner_column;
-} OwnedTable;
+} TableWithRowOwners;
 
-static const OwnedTable owned_tables[] = {{"queue", "owner"},
-										  {"schedule", "owner"},
-										  {"handler", "role"}};
+static const TableWithRowOwners owned_tables[] = {{"queue", "owner"},
+												  {"schedule", "owner"},
+												  {"handler", "role"}};
 
 static Oid
-get_row_type(const OwnedTable *table)
+get_row_type(const TableWithRowOwners *table)
 {
 	return get_rel_type_id(
 		get_relname_relid(table->name, get_namespace_oid(JOBQ_INTERNAL_SCHEMA, true)));
@@ -82,7 +83,7 @@ role_is_droppable(Oid role)
 
 /* Return the droppable roles that appear in the ACL of the table's row type. */
 static List *
-get_roles_with_dependency(const OwnedTable *table)
+get_roles_with_dependency(const TableWithRowOwners *table)
 {
 	HeapTuple tuple = SearchSysCache1(TYPEOID, ObjectIdGetDatum(get_row_type(table)));
 	List *roles = NIL;
@@ -105,7 +106,7 @@ get_roles_with_dependency(const OwnedTable *table)
 }
 
 static bool
-role_has_dependency(const OwnedTable *table, Oid role)
+role_has_dependency(const TableWithRowOwners *table, Oid role)
 {
 	return list_member_oid(get_roles_with_dependency(table), role);
 }
@@ -116,7 +117,7 @@ role_has_dependency(const OwnedTable *table, Oid role)
  * otherwise run as a superuser.
  */
 static bool
-set_role_dependency(const OwnedTable *table, Oid role, bool is_grant, bool wait)
+set_role_dependency(const TableWithRowOwners *table, Oid role, bool is_grant, bool wait)
 {
 	Oid type = get_row_type(table);
 	char *sql = psprintf("%s USAGE ON TYPE jobq_internal.%s %s %s", is_grant ? "GRANT" : "REVOKE",
@@ -146,7 +147,7 @@ set_role_dependency(const OwnedTable *table, Oid role, bool is_grant, bool wait)
 
 /* Return true if the role owns any rows in the table. Owners may be stored by OID or by name. */
 static bool
-role_owns_rows(const OwnedTable *table, Oid role)
+role_owns_rows(const TableWithRowOwners *table, Oid role)
 {
 	Oid types[] = {BYTEAOID, BYTEAOID};
 	Datum values[] = {PointerGetDatum(role_ref_make(role)),
@@ -176,7 +177,7 @@ role_owns_anything(Oid role)
 
 /* Make sure that a role has a dependency if and only if it owns rows in the table. Never blocks. */
 static RoleSyncResult
-sync_role(const OwnedTable *table, Oid role)
+sync_role_dependency(const TableWithRowOwners *table, Oid role)
 {
 	static TransactionId counted_xid = InvalidTransactionId;
 	static int count = 0;
@@ -198,7 +199,7 @@ sync_role(const OwnedTable *table, Oid role)
 
 /* Return the roles whose dependency on this table is missing or no longer needed. */
 static List *
-roles_out_of_sync(const OwnedTable *table)
+roles_out_of_sync(const TableWithRowOwners *table)
 {
 	List *recorded = get_roles_with_dependency(table);
 	List *owners = NIL;
@@ -235,7 +236,7 @@ role_dependencies_sync(void)
 		RoleSyncResult result = ROLE_SYNC_DONE;
 
 		for (int r = 0; r < list_length(roles) && result == ROLE_SYNC_DONE; r++)
-			result = sync_role(&owned_tables[i], list_nth_oid(roles, r));
+			result = sync_role_dependency(&owned_tables[i], list_nth_oid(roles, r));
 		if (result == ROLE_SYNC_INCOMPLETE)
 			return ROLE_SYNC_INCOMPLETE;
 		locked |= result == ROLE_SYNC_LOCKED;
@@ -268,7 +269,7 @@ role_dependencies_drop(const DropOwnedStmt *statement)
 
 /* Sync a role's dependency now if possible, and otherwise defer it to the scheduler. */
 static void
-sync_or_defer(const OwnedTable *table, Oid role)
+sync_or_defer_role_dependency(const TableWithRowOwners *table, Oid role)
 {
 	xact_call_begin(installation_db_slot());
 
@@ -276,14 +277,14 @@ sync_or_defer(const OwnedTable *table, Oid role)
 	 * Always defer while another extension's script is running, because PostgreSQL would record our
 	 * grant as one of the row type's initial privileges.
 	 */
-	if (creating_extension || sync_role(table, role) != ROLE_SYNC_DONE)
+	if (creating_extension || sync_role_dependency(table, role) != ROLE_SYNC_DONE)
 		scheduler_request_task(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);
 	xact_call_end(false);
 }
 
 /* Return the row's owner, or InvalidOid if that role does not exist. */
 static Oid
-get_row_owner(const OwnedTable *table, const TriggerData *trigger, HeapTuple row)
+get_row_owner(const TableWithRowOwners *table, const TriggerData *trigger, HeapTuple row)
 {
 	TupleDesc desc = RelationGetDescr(trigger->tg_relation);
 	bool isnull;
@@ -293,7 +294,7 @@ get_row_owner(const OwnedTable *table, const TriggerData *trigger, HeapTuple row
 }
 
 static void
-sync_changed_row(const OwnedTable *table, const TriggerData *trigger)
+sync_changed_row(const TableWithRowOwners *table, const TriggerData *trigger)
 {
 	Oid old_owner = InvalidOid;
 	Oid new_owner = InvalidOid;
@@ -306,10 +307,10 @@ sync_changed_row(const OwnedTable *table, const TriggerData *trigger)
 		new_owner = get_row_owner(table, trigger, trigger->tg_newtuple);
 
 	if (role_is_droppable(new_owner) && !role_has_dependency(table, new_owner))
-		sync_or_defer(table, new_owner);
+		sync_or_defer_role_dependency(table, new_owner);
 	if (role_is_droppable(old_owner) && old_owner != new_owner &&
 		role_has_dependency(table, old_owner))
-		sync_or_defer(table, old_owner);
+		sync_or_defer_role_dependency(table, old_owner);
 }
 
 /* Row trigger that keeps role dependencies in sync. A no-op on tables not in owned_tables. */

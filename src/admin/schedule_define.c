@@ -166,7 +166,7 @@ check_job_args(FunctionCallInfo fcinfo, QueueInfo *queue)
 
 /* Validate all arguments and fill in *def. */
 static void
-read_definition(FunctionCallInfo fcinfo, ScheduleDefinition *def)
+parse_schedule_args(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 {
 	static const char *const missed_choices[] = {"skip", "last", "all", NULL};
 	static const char *const overlap_choices[] = {"allow", "skip", NULL};
@@ -245,7 +245,8 @@ find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old
 	spi_begin(&scope);
 	if (lock)
 		schedule_lock(name);
-	if ((schedule_privileges(name, scope.userid, PRIVILEGE_MANAGE) & PRIVILEGE_MANAGE) == 0)
+	if ((schedule_get_queue_privileges(name, scope.userid, PRIVILEGE_MANAGE) & PRIVILEGE_MANAGE) ==
+		0)
 		schedule_permission_error(
 			name, "A schedule with this name already exists on a queue that you do not "
 				  "manage. Choose a different name.");
@@ -373,7 +374,7 @@ jobq_schedule(PG_FUNCTION_ARGS)
 	ExistingSchedule old;
 	TimestampTz next;
 
-	read_definition(fcinfo, &def);
+	parse_schedule_args(fcinfo, &def);
 	if (find_existing_schedule(&def, false, &old) && def.on_conflict == CONFLICT_KEEP)
 		PG_RETURN_NULL();
 	next = old.next_run;
@@ -381,7 +382,7 @@ jobq_schedule(PG_FUNCTION_ARGS)
 	{
 		xact_call_begin(db);
 		queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* prevent a concurrent drop */
-		read_definition(fcinfo, &def); /* recheck: the name may now refer to another queue */
+		parse_schedule_args(fcinfo, &def); /* recheck: the name may now refer to another queue */
 		next = DT_NOEND;
 		if (!find_existing_schedule(&def, true, &old) || def.on_conflict == CONFLICT_REPLACE)
 		{

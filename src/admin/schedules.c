@@ -101,7 +101,7 @@ schedule_parse_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg
  * schedule. Requires spi_begin().
  */
 uint32
-schedule_privileges(Datum name, Oid role, uint32 if_missing)
+schedule_get_queue_privileges(Datum name, Oid role, uint32 if_missing)
 {
 	static SpiStatement query = {.sql = "SELECT queue_id FROM jobq_internal.schedule"
 										" WHERE name = $1",
@@ -133,7 +133,7 @@ schedule_permission_error(Datum name, const char *hint)
 static bool
 can_manage_schedule(Datum name, Oid role)
 {
-	uint32 privileges = schedule_privileges(name, role, 0);
+	uint32 privileges = schedule_get_queue_privileges(name, role, 0);
 
 	if ((privileges & PRIVILEGES_TO_READ) != 0 && (privileges & PRIVILEGE_MANAGE) == 0)
 		schedule_permission_error(

@@ -78,7 +78,7 @@ reset_queue(QueueInfo *queue)
 	rate_reset_usage(queue);
 	/* Zero the active count ourselves, so that concurrency limits needn't wait for the recount. */
 	if (queue->slot)
-		xact_add_count(
+		xact_add_to_counter(
 			queue, COUNT_ACTIVE,
 			-(queue->slot->counts[COUNT_ACTIVE] + xact_get_active_delta(queue, &reserved)));
 }

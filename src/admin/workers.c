@@ -37,7 +37,7 @@
 
 /* Set or clear a group lease's draining flag. Returns false if the lease is locked. */
 static bool
-set_draining(StoreTable *lease_table, Lease *row, bool draining)
+set_lease_draining(StoreTable *lease_table, Lease *row, bool draining)
 {
 	QueueInfo *queue;
 
@@ -48,7 +48,7 @@ set_draining(StoreTable *lease_table, Lease *row, bool draining)
 		return false;
 	queue = queue_by_id(row->queue_id);
 	if (queue)
-		xact_add_count(queue, COUNT_GROUPS_MIGRATING, draining ? 1 : -1);
+		xact_add_to_counter(queue, COUNT_GROUPS_MIGRATING, draining ? 1 : -1);
 	return true;
 }
 
@@ -105,7 +105,7 @@ mark_leases_draining(const text *worker, int step, TimestampTz cutoff)
 				nmarked += row->draining;
 			}
 			else if (!row->draining)
-				nmarked += set_draining(lease_table, row, true);
+				nmarked += set_lease_draining(lease_table, row, true);
 		}
 		store_full_scan_end(scan);
 		store_release_snapshot(snapshot);
@@ -156,7 +156,7 @@ clear_draining_flags(const text *worker)
 
 	while (next_worker_lease(scan, slot, worker, DT_NOEND, row))
 		if (row->draining && !row->drain_told)
-			(void) set_draining(lease_table, row, false);
+			(void) set_lease_draining(lease_table, row, false);
 	store_full_scan_end(scan);
 	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(slot);

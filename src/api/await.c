@@ -114,7 +114,7 @@ can_read_outcome(const OutcomeRow *row, int32 queue_id, Snapshot snapshot, int64
 				 int64 id)
 {
 	return privileges_held_on_job(queue_by_id(queue_id), PRIVILEGES_TO_READ, row->enqueued_by) ||
-		   store_is_child(snapshot, waiter_id, id);
+		   store_job_is_child(snapshot, waiter_id, id);
 }
 
 /*
@@ -208,7 +208,7 @@ jobq_await(PG_FUNCTION_ARGS)
 	if (array_contains_nulls(PG_GETARG_ARRAYTYPE_P(2)))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 						errmsg("job_ids must not contain nulls")));
-	ids = arg_id_set(fcinfo, 2, "job_ids", &n);
+	ids = arg_sorted_unique_ids(fcinfo, 2, "job_ids", &n);
 	result_set_init(fcinfo);
 	xact_call_begin(db);
 	queue = lock_awaiting_job(job_id, token);

@@ -263,7 +263,7 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	DequeueState state;
 
 	dequeue_init(&state, "dequeue_any");
-	queue_set_from_arg(&state.queue_set, fcinfo, 0);
+	queue_set_from_array_arg(&state.queue_set, fcinfo, 0);
 	dequeue_begin(&state, fcinfo, 1);
 	delivery_begin_rows(&state.out, fcinfo);
 	claim_or_wait(&state);
@@ -315,7 +315,7 @@ jobq_dequeue_any_json(PG_FUNCTION_ARGS)
 	text *jobs;
 
 	dequeue_init(&state, "dequeue_any");
-	queue_set_from_arg(&state.queue_set, fcinfo, 0);
+	queue_set_from_array_arg(&state.queue_set, fcinfo, 0);
 	read_per_queue_arg(fcinfo, 7, "max_each", &state.queue_set, 0, PG_INT32_MAX,
 					   state.queue_set.max_jobs);
 	dequeue_begin(&state, fcinfo, 1);

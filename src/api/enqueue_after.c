@@ -420,7 +420,7 @@ enqueue_after_parse_args(FunctionCallInfo fcinfo, int argno, bool opens_batch, D
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 						errmsg("argument \"after\" must not contain nulls"),
 						errhint("To ignore null job IDs, use array_remove(ids, NULL).")));
-	ids = arg_id_set(fcinfo, argno, "after", &n);
+	ids = arg_sorted_unique_ids(fcinfo, argno, "after", &n);
 	for (;;)
 	{
 		uint32 watch_generation = dependency_watch_generation();

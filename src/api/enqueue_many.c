@@ -151,12 +151,12 @@ check_job_input(const QueueInfo *queue, JobInput *input, int job_index)
 }
 
 /* A unique key and the index of the job that specified it. */
-typedef struct KeySortItem
+typedef struct UniqueKeySortItem
 {
 	const text *key;
 	int job_index;
 	int tiebreaker; /* among jobs with equal keys, the lowest value wins */
-} KeySortItem;
+} UniqueKeySortItem;
 
 /* Working state for enqueue_many(). Per-job arrays are indexed by zero-based input position. */
 typedef struct EnqueueManyState
@@ -175,7 +175,7 @@ typedef struct EnqueueManyState
 	int64 first_id; /* first of njobs consecutive IDs */
 	int64 *ids;
 	const char **status; /* NULL for jobs that are part of the bulk insert */
-	KeySortItem *sorted_keys;
+	UniqueKeySortItem *sorted_keys;
 	int nkeys;
 	int nkeys_done;             /* number of sorted_keys entries already dealt with */
 	ItemPointerData *tids;      /* TIDs of the inserted job rows */
@@ -220,7 +220,7 @@ input_iter_begin(const EnqueueManyState *state, JobInputIterator *iter)
 
 /* Parse the costs argument. Raises 22023 if it has the wrong length or a negative element. */
 static void
-read_costs(FunctionCallInfo fcinfo, EnqueueManyState *state)
+parse_costs_arg(FunctionCallInfo fcinfo, EnqueueManyState *state)
 {
 	if (PG_ARGISNULL(ARG_COST))
 		return;
@@ -258,8 +258,8 @@ input_iter_next(const EnqueueManyState *state, JobInputIterator *iter, int job_i
 static int
 compare_key_items(const void *a, const void *b)
 {
-	const KeySortItem *x = a;
-	const KeySortItem *y = b;
+	const UniqueKeySortItem *x = a;
+	const UniqueKeySortItem *y = b;
 	int result = compare_keys(x->key, y->key);
 
 	return result != 0 ? result : x->tiebreaker - y->tiebreaker;
@@ -270,7 +270,7 @@ static void
 sort_unique_keys(EnqueueManyState *state)
 {
 	state->tids = palloc(Max(state->njobs, 1) * sizeof(ItemPointerData));
-	state->sorted_keys = palloc(Max(state->njobs, 1) * sizeof(KeySortItem));
+	state->sorted_keys = palloc(Max(state->njobs, 1) * sizeof(UniqueKeySortItem));
 	for (int i = 0; i < state->njobs; i++)
 	{
 		if (state->unique_keys[i] == NULL)
@@ -280,7 +280,7 @@ sort_unique_keys(EnqueueManyState *state)
 			state->tmpl.on_conflict == CONFLICT_REPLACE ? -i : i;
 		state->sorted_keys[state->nkeys++].job_index = i;
 	}
-	qsort(state->sorted_keys, state->nkeys, sizeof(KeySortItem), compare_key_items);
+	qsort(state->sorted_keys, state->nkeys, sizeof(UniqueKeySortItem), compare_key_items);
 }
 
 /*
@@ -294,9 +294,9 @@ sort_unique_keys(EnqueueManyState *state)
 typedef struct KeyLookahead
 {
 	text *next_key;
-	bool exhausted;   /* none of our remaining keys are in the index */
-	int nskipped;     /* number of lookups saved by the last range scan */
-	int backoff_keys; /* keys to look up individually before scanning again */
+	bool exhausted;               /* none of our remaining keys are in the index */
+	int nskipped;                 /* number of lookups saved by the last range scan */
+	int lookups_before_next_scan; /* keys to look up individually before scanning again */
 } KeyLookahead;
 
 #define LOOKAHEAD_MIN_SKIPPED 8
@@ -309,7 +309,7 @@ typedef struct KeyLookahead
 static bool
 key_may_exist(UniqueKeyContext *unique, KeyLookahead *lookahead, const text *key, const text *last)
 {
-	if (lookahead->exhausted || lookahead->backoff_keys-- > 0)
+	if (lookahead->exhausted || lookahead->lookups_before_next_scan-- > 0)
 		return !lookahead->exhausted;
 	if (lookahead->next_key && compare_keys(lookahead->next_key, key) < 0)
 	{
@@ -317,7 +317,7 @@ key_may_exist(UniqueKeyContext *unique, KeyLookahead *lookahead, const text *key
 		lookahead->next_key = NULL;
 		if (lookahead->nskipped < LOOKAHEAD_MIN_SKIPPED)
 		{
-			lookahead->backoff_keys = LOOKAHEAD_BACKOFF_KEYS;
+			lookahead->lookups_before_next_scan = LOOKAHEAD_BACKOFF_KEYS;
 			return true;
 		}
 	}
@@ -371,7 +371,7 @@ enqueue_keys_up_to(EnqueueManyState *state, int last)
 {
 	for (; state->nkeys_done <= last; state->nkeys_done++)
 	{
-		KeySortItem *key = &state->sorted_keys[state->nkeys_done];
+		UniqueKeySortItem *key = &state->sorted_keys[state->nkeys_done];
 
 		if (state->status[key->job_index] == NULL)
 			enqueue_individually(state, key->job_index);
@@ -396,7 +396,7 @@ check_key_conflicts(EnqueueManyState *state)
 	unique_key_prepare_lookups(&unique, state->nkeys);
 	for (int i = state->nkeys_done; i < state->nkeys; i++)
 	{
-		KeySortItem *key = &state->sorted_keys[i];
+		UniqueKeySortItem *key = &state->sorted_keys[i];
 		bool repeated = i > 0 && keys_equal(key[-1].key, key->key);
 		int64 owner_id;
 
@@ -429,7 +429,7 @@ check_key_conflicts(EnqueueManyState *state)
 
 /* Insert n jobs and their tickets, starting at input position "first". */
 static void
-insert_batch(EnqueueManyState *state, JobInputIterator *iter, int first, int n)
+insert_job_chunk(EnqueueManyState *state, JobInputIterator *iter, int first, int n)
 {
 	JobInput inputs[STORE_BATCH_SIZE];
 	int positions[STORE_BATCH_SIZE];
@@ -472,7 +472,7 @@ insert_all_jobs(EnqueueManyState *state)
 	{
 		CHECK_FOR_INTERRUPTS();
 		oldcontext = MemoryContextSwitchTo(batch_context);
-		insert_batch(state, &iter, i, Min(STORE_BATCH_SIZE, state->njobs - i));
+		insert_job_chunk(state, &iter, i, Min(STORE_BATCH_SIZE, state->njobs - i));
 		MemoryContextSwitchTo(oldcontext);
 		MemoryContextReset(batch_context);
 	}
@@ -510,7 +510,7 @@ insert_key_index_entries(EnqueueManyState *state)
 	slot_set(slot, Anum_job_queue_id, Int32GetDatum(state->tmpl.queue->id));
 	for (int i = 0; i < state->nkeys; i++)
 	{
-		KeySortItem *key = &state->sorted_keys[i];
+		UniqueKeySortItem *key = &state->sorted_keys[i];
 
 		if (state->status[key->job_index])
 			continue;
@@ -522,7 +522,7 @@ insert_key_index_entries(EnqueueManyState *state)
 	unique_key_prepare_lookups(&unique, state->nkeys);
 	for (int i = 0; i < state->nkeys && !conflict; i++)
 	{
-		KeySortItem *key = &state->sorted_keys[i];
+		UniqueKeySortItem *key = &state->sorted_keys[i];
 
 		if (state->status[key->job_index])
 			continue;
@@ -593,7 +593,7 @@ assign_ids(EnqueueManyState *state)
 
 /* Insert the jobs when some have unique keys, retrying after concurrent conflicts. */
 static void
-enqueue_with_keys(EnqueueManyState *state)
+enqueue_jobs_with_unique_keys(EnqueueManyState *state)
 {
 	sort_unique_keys(state);
 	for (;;)
@@ -688,7 +688,7 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 	state.njobs = input_iter_begin(&state, &iter);
 	state.group_keys = get_key_array_arg(fcinfo, ARG_GROUP_KEY, "group_keys", state.njobs);
 	state.unique_keys = get_key_array_arg(fcinfo, ARG_UNIQUE_KEY, "unique_keys", state.njobs);
-	read_costs(fcinfo, &state);
+	parse_costs_arg(fcinfo, &state);
 	result_set_init(fcinfo);
 
 	state.ids = palloc(Max(state.njobs, 1) * sizeof(int64));
@@ -697,7 +697,7 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 		state.first_id = id_allocate_for_jobs(state.tmpl.db, state.njobs);
 	assign_ids(&state);
 	if (state.unique_keys)
-		enqueue_with_keys(&state);
+		enqueue_jobs_with_unique_keys(&state);
 	else
 	{
 		open_tables(&state);

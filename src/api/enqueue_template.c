@@ -262,13 +262,13 @@ enqueue_write_tickets(const JobTemplate *tmpl, StoreTable *table, const JobInput
 			lo = inputs[i].id;
 		hi = inputs[i].id;
 	}
-	xact_add_count(tmpl->queue, TOTAL_ENQUEUED, n);
+	xact_add_to_counter(tmpl->queue, TOTAL_ENQUEUED, n);
 	if (!TIMESTAMP_IS_NOEND(tmpl->expires_at))
 		scheduler_request_task(TASK_EXPIRE_JOBS, tmpl->expires_at);
 	if (ntickets == 0)
 		return;
 	store_insert(table, slots, ntickets);
-	xact_add_count(tmpl->queue, ticket_counter(table->table_id, &tickets[0]), ntickets);
+	xact_add_to_counter(tmpl->queue, ticket_counter(table->table_id, &tickets[0]), ntickets);
 	if (delayed)
 		xact_record_delayed_ticket(tmpl->queue, tmpl->visible_at);
 	else
@@ -336,8 +336,9 @@ static bool
 key_owner_is_batch_member(const UniqueKeyContext *unique, int64 batch, int64 owner_id)
 {
 	Snapshot snapshot = store_get_snapshot();
-	bool member = unique->owner.job_id == owner_id ? unique->owner.batch == batch
-												   : store_is_member(snapshot, batch, owner_id);
+	bool member = unique->owner.job_id == owner_id
+					  ? unique->owner.batch == batch
+					  : store_job_is_batch_member(snapshot, batch, owner_id);
 
 	store_release_snapshot(snapshot);
 	return member;

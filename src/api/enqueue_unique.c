@@ -127,7 +127,7 @@ revoke_parent_access(TupleTableSlot *job, int64 id)
 
 /* Overwrite the key owner's content and requeue it. The caller has removed it from its queue. */
 static void
-replace_content(UniqueEnqueueState *state, WaitingJobLocation *location)
+replace_job_content(UniqueEnqueueState *state, WaitingJobLocation *location)
 {
 	TimestampTz created = DatumGetTimestampTz(slot_value(state->old_job, Anum_job_created));
 	TupleTableSlot *row = store_insert_slot(state->tables.job, 0);
@@ -182,13 +182,13 @@ replace_key_owner(UniqueEnqueueState *state, Snapshot snapshot, int64 owner_id)
 			break;
 		case JOB_REMOVE_NOT_WAITING:
 			DEBUG_POINT("holder-active");
-			(void) outgoing_job_mark(state->tables.job, state->old_job, true);
+			(void) outgoing_job_lock_and_outdate(state->tables.job, state->old_job, true);
 			break;
 		case JOB_REMOVE_OK:
 			if (!slot_bool(state->old_job, Anum_job_awaited) &&
 				!steps_or_waits_exist(queue, owner_id))
 			{
-				replace_content(state, &location);
+				replace_job_content(state, &location);
 				return ENQUEUE_REPLACED;
 			}
 			(void) transition_finish(&state->tables, queue, state->old_job, OUTCOME_CANCELLED,
@@ -200,7 +200,7 @@ replace_key_owner(UniqueEnqueueState *state, Snapshot snapshot, int64 owner_id)
 }
 
 static EnqueueResult
-try_replace(UniqueEnqueueState *state)
+try_replace_keyed_job(UniqueEnqueueState *state)
 {
 	Snapshot snapshot;
 	EnqueueResult result;
@@ -219,7 +219,7 @@ try_replace(UniqueEnqueueState *state)
 }
 
 static EnqueueResult
-try_insert(UniqueEnqueueState *state)
+try_insert_keyed_job(UniqueEnqueueState *state)
 {
 	int64 owner_id;
 
@@ -256,7 +256,8 @@ enqueue_unique(const JobTemplate *tmpl, JobInput *input)
 	while (result == ENQUEUE_RETRY)
 	{
 		CHECK_FOR_INTERRUPTS();
-		result = tmpl->on_conflict == CONFLICT_REPLACE ? try_replace(&state) : try_insert(&state);
+		result = tmpl->on_conflict == CONFLICT_REPLACE ? try_replace_keyed_job(&state)
+													   : try_insert_keyed_job(&state);
 		if (result == ENQUEUE_RETRY && !state.unique.wait)
 			ereport(ERROR,
 					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),

@@ -123,7 +123,7 @@ find_lease(LeaseList *list, LeaseEntry *entry)
 	CHECK_FOR_INTERRUPTS();
 	entry->lease.token = entry->items[0]->token;
 	return store_lease_reread(list->lease_table, &entry->lease) &&
-		   lease_item_allowed(entry->items[0], entry->lease.queue_id);
+		   lease_user_may_finish_jobs(entry->items[0], entry->lease.queue_id);
 }
 
 /* Extend a lease in shared memory only, without updating its row. */
@@ -330,7 +330,7 @@ extend_lease(LeaseList *list, LeaseEntry *entry, StoreTable *job_table, int64 le
 {
 	while (find_lease(list, entry))
 	{
-		bool shared = lease_is_shared(&entry->lease);
+		bool shared = lease_has_independent_jobs(&entry->lease);
 		bool expiring =
 			shared && !store_expiry_try_lock(list->lease_table, entry->lease.token, ShareLock);
 		TM_Result result = try_extend(list->lease_table, entry, job_table, lease_usecs, expiring);

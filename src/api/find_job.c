@@ -30,7 +30,7 @@ static int64
 find_reservation(Snapshot snapshot, const QueueInfo *queue, const text *key)
 {
 	StoreTable *table = store_open_read(TABLE_UNIQUE_WINDOW);
-	int64 id = store_window_find(table, snapshot, queue->id, key, clock_now()).job_id;
+	int64 id = store_unique_window_find(table, snapshot, queue->id, key, clock_now()).job_id;
 
 	store_close(table);
 	return id;

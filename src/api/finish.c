@@ -57,7 +57,7 @@ make_worker_failure(const text *error, int64 retry_in, bool retry)
  * if the result is too large.
  */
 static LeaseItemStatus
-finish_one(const FinishRequest *request, LeaseItem *item)
+finish_single_job(const FinishRequest *request, LeaseItem *item)
 {
 	finish_leased_jobs(request, item, 1);
 	if (item->status == ITEM_RESULT_TOO_LARGE)
@@ -76,8 +76,8 @@ finish_one(const FinishRequest *request, LeaseItem *item)
 }
 
 /*
- * Complete a job. Returns false if it was already completed with this token. See finish_one() for
- * errors.
+ * Complete a job. Returns false if it was already completed with this token. See
+ * finish_single_job() for errors.
  */
 bool
 finish_complete_one(int64 job_id, int64 token, Jsonb *result)
@@ -85,14 +85,14 @@ finish_complete_one(int64 job_id, int64 token, Jsonb *result)
 	FinishRequest request = {.action = FINISH_COMPLETE};
 	LeaseItem item = {.job_id = job_id, .token = token, .result = result};
 
-	return finish_one(&request, &item) == ITEM_OK;
+	return finish_single_job(&request, &item) == ITEM_OK;
 }
 
 /*
  * Finish a job after its in-database handler returns, within the handler's transaction. The job is
  * completed, unless the handler cancelled it. started_at is the handler's start time.
  *
- * Errors: same as finish_one(), plus 57014 if another transaction has cancelled the job.
+ * Errors: same as finish_single_job(), plus 57014 if another transaction has cancelled the job.
  */
 void
 finish_handler_run(int64 job_id, int64 token, Jsonb *result, TimestampTz started_at)
@@ -103,7 +103,7 @@ finish_handler_run(int64 job_id, int64 token, Jsonb *result, TimestampTz started
 
 	if (xact_has_cancel_request(job_id))
 		request.action = FINISH_RELEASE;
-	(void) finish_one(&request, &item);
+	(void) finish_single_job(&request, &item);
 }
 
 /* Fail a job's current attempt on behalf of an executor. Any retry uses the queue's backoff. */
@@ -115,7 +115,7 @@ finish_fail_one(int64 job_id, int64 token, const text *error)
 	LeaseItem item = {
 		.job_id = job_id, .token = token, .failure = &failure, .skip_privilege_check = true};
 
-	(void) finish_one(&request, &item);
+	(void) finish_single_job(&request, &item);
 }
 
 /* Requeue a job on behalf of an executor, without counting the attempt. */
@@ -125,7 +125,7 @@ finish_release_one(int64 job_id, int64 token)
 	FinishRequest request = {.action = FINISH_RELEASE};
 	LeaseItem item = {.job_id = job_id, .token = token, .skip_privilege_check = true};
 
-	(void) finish_one(&request, &item);
+	(void) finish_single_job(&request, &item);
 }
 
 /*
@@ -138,7 +138,7 @@ finish_suspend_one(int64 job_id, int64 token, TimestampTz until)
 	FinishRequest request = {.action = FINISH_RELEASE, .suspend_until = until};
 	LeaseItem item = {.job_id = job_id, .token = token};
 
-	return finish_one(&request, &item) != ITEM_CANCELLED;
+	return finish_single_job(&request, &item) != ITEM_CANCELLED;
 }
 
 /* Like finish_suspend_one(), but requeue the job with a delay instead of suspending it. */
@@ -148,7 +148,7 @@ finish_delay_one(int64 job_id, int64 token, int64 delay_usecs)
 	FinishRequest request = {.action = FINISH_RELEASE, .delay_usecs = delay_usecs};
 	LeaseItem item = {.job_id = job_id, .token = token};
 
-	return finish_one(&request, &item) != ITEM_CANCELLED;
+	return finish_single_job(&request, &item) != ITEM_CANCELLED;
 }
 
 /*
@@ -204,7 +204,7 @@ fail_common(FunctionCallInfo fcinfo, const char *function_name, const JobFailure
 	LeaseItemStatus status;
 
 	xact_call_begin(db);
-	status = finish_one(&request, &item);
+	status = finish_single_job(&request, &item);
 	xact_call_end(false);
 	return CStringGetTextDatum(lease_item_status_name(status));
 }
@@ -264,7 +264,7 @@ jobq_release(PG_FUNCTION_ARGS)
 
 	read_release_args(fcinfo, &request);
 	xact_call_begin(db);
-	(void) finish_one(&request, &item);
+	(void) finish_single_job(&request, &item);
 	xact_call_end(false);
 	return CStringGetTextDatum(lease_item_status_name(item.status));
 }
@@ -274,7 +274,7 @@ jobq_release(PG_FUNCTION_ARGS)
  * array has n elements.
  */
 static void
-read_results(Jsonb *results, LeaseItem *items, int n)
+parse_results_arg(Jsonb *results, LeaseItem *items, int n)
 {
 	JsonbIterator *it;
 	JsonbValue v;
@@ -347,7 +347,7 @@ complete_many_common(FunctionCallInfo fcinfo, int *n)
 	LeaseItem *items = lease_items_from_args(fcinfo, n);
 
 	if (!PG_ARGISNULL(2))
-		read_results(PG_GETARG_JSONB_P(2), items, *n);
+		parse_results_arg(PG_GETARG_JSONB_P(2), items, *n);
 	finish_many(db, &request, items, *n);
 	return items;
 }

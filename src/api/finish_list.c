@@ -212,7 +212,7 @@ finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, Tup
 		return ITEM_LOST;
 	if (request->action == FINISH_COMPLETE)
 		status = complete_job(request, tables, queue, job, item, &attempt);
-	else if (outgoing_job_check(tables->job, lease, item->position, job))
+	else if (job_is_outgoing(tables->job, lease, item->position, job))
 		status = cancel_job(tables, queue, job, item, &attempt);
 	else if (request->action == FINISH_RELEASE)
 	{
@@ -225,12 +225,12 @@ finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, Tup
 	}
 	else
 	{
-		FailResult result = transition_fail(tables, queue, job, &attempt, item->failure, NULL);
+		JobFailResult result = transition_fail(tables, queue, job, &attempt, item->failure, NULL);
 
 		status = result == FAIL_RETRY ? ITEM_RETRY : ITEM_DEAD;
 	}
 	if (status != ITEM_LOST)
-		xact_add_count(queue, COUNT_ACTIVE, -1);
+		xact_add_to_counter(queue, COUNT_ACTIVE, -1);
 	return status;
 }
 
@@ -243,7 +243,7 @@ finish_group_job(const FinishRequest *request, GroupReleaseState *release, Tuple
 
 	if (request->action == FINISH_COMPLETE)
 		return complete_job(request, release->tables, release->queue, job, item, &attempt);
-	if (outgoing_job_check(release->tables->job, release->lease, item->position, job))
+	if (job_is_outgoing(release->tables->job, release->lease, item->position, job))
 		return cancel_job(release->tables, release->queue, job, item, &attempt);
 	if (request->action == FINISH_RELEASE)
 	{
@@ -311,7 +311,7 @@ finish_group_lease(const FinishRequest *request, LeaseList *list, JobTables *tab
 		if (job == NULL)
 			continue; /* already completed, or manually deleted */
 		lock_jobs_if_keyed(request, list, tables, job);
-		group_lease_remember_key(&release, job);
+		group_lease_save_group_key(&release, job);
 		if (must_release || (lease->drain_told && nfinished > 0 && item == NULL))
 		{
 			JobAttempt attempt = attempt_from_lease(lease, p);
@@ -321,7 +321,7 @@ finish_group_lease(const FinishRequest *request, LeaseList *list, JobTables *tab
 			must_release = true;
 			if (item)
 				item->status = request->action == FINISH_COMPLETE ? ITEM_OUT_OF_ORDER : status;
-			xact_add_count(queue, COUNT_ACTIVE, -1);
+			xact_add_to_counter(queue, COUNT_ACTIVE, -1);
 		}
 		else if (nremaining == 0 && item)
 		{
@@ -330,7 +330,7 @@ finish_group_lease(const FinishRequest *request, LeaseList *list, JobTables *tab
 				continue;
 			must_release = request->action != FINISH_COMPLETE;
 			nfinished++;
-			xact_add_count(queue, COUNT_ACTIVE, -1);
+			xact_add_to_counter(queue, COUNT_ACTIVE, -1);
 		}
 		else
 		{
@@ -364,7 +364,7 @@ mark_already_completed(LeaseItem *items, int n)
 		if (items[i].status == ITEM_LOST &&
 			store_finished_find(&search, snapshot, items[i].job_id) == OUTCOME_COMPLETED &&
 			DatumGetInt64(slot_datum(search.row, Anum_history_token, &isnull)) == items[i].token &&
-			!isnull && lease_item_allowed(&items[i], search.queue_id))
+			!isnull && lease_user_may_finish_jobs(&items[i], search.queue_id))
 			items[i].status = ITEM_ALREADY_COMPLETED;
 	}
 	store_finished_close(&search);
@@ -392,7 +392,7 @@ handle_late_completions(JobTables *tables, LeaseItem *items, int n)
 		CHECK_FOR_INTERRUPTS();
 		if (xact_has_completed_job(items[i].job_id, items[i].token) ||
 			(shmem_completion_lookup(MyDatabaseId, items[i].job_id, items[i].token, &queue_id) &&
-			 lease_item_allowed(&items[i], queue_id)))
+			 lease_user_may_finish_jobs(&items[i], queue_id)))
 			items[i].status = ITEM_ALREADY_COMPLETED;
 		else
 			lost = true;

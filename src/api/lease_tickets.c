@@ -55,7 +55,7 @@ flush_lease(LeaseBuilder *builder)
 		return;
 	store_lease_insert(builder->lease_table, &builder->current);
 	if (builder->current.group_id > 0 && !queue_is_parallel(builder->request->queue))
-		xact_add_count(builder->request->queue, COUNT_GROUPS_LEASED, 1);
+		xact_add_to_counter(builder->request->queue, COUNT_GROUPS_LEASED, 1);
 	scheduler_request_task(TASK_RECLAIM_EXPIRED_LEASES, builder->current.lease_until);
 	builder->current.njobs = 0;
 }
@@ -315,7 +315,7 @@ lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, DeliveryWrite
 		nleased += lease_group_jobs(&builder, &reader, &tickets[i], run_length);
 	}
 	flush_lease(&builder);
-	xact_add_count(request->queue, COUNT_ACTIVE, nleased);
+	xact_add_to_counter(request->queue, COUNT_ACTIVE, nleased);
 	if (builder.nexpired > 0)
 	{
 		out->needs_sync_commit = true;

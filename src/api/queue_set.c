@@ -49,7 +49,7 @@ queue_set_from_name(QueueSet *set, text *name)
 
 /* Initialize a set from an array of names and patterns. See arg_queue_names() for errors. */
 void
-queue_set_from_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno)
+queue_set_from_array_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno)
 {
 	queue_set_init(set, arg_queue_names(fcinfo, argno, set->names), false);
 }

@@ -26,7 +26,7 @@ typedef struct QueueSet
 } QueueSet;
 
 extern void queue_set_from_name(QueueSet *set, text *name);
-extern void queue_set_from_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno);
+extern void queue_set_from_array_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno);
 extern void queue_set_resolve(QueueSet *set);
 extern List *get_consumable_queues(FunctionCallInfo fcinfo, int argno);
 

@@ -176,7 +176,7 @@ try_suspend(void *arg)
 	lock_active_job(job_id, state->token, state->expected_outcome == SIGNAL_WAITING);
 	if (state->expected_outcome == SIGNAL_WAITING)
 	{
-		inbox_locked = signals_try_lock(job_id);
+		inbox_locked = signals_try_lock_inbox(job_id);
 		if (!inbox_locked && state->may_block)
 			return false;
 	}
@@ -194,8 +194,8 @@ wait_for_inbox_lock(void *arg)
 {
 	SuspendState *state = arg;
 
-	if (!signals_try_lock(state->wait->job_id))
-		signals_lock(get_job_queue(state->wait->job_id), state->wait->job_id);
+	if (!signals_try_lock_inbox(state->wait->job_id))
+		signals_lock_inbox(get_job_queue(state->wait->job_id), state->wait->job_id);
 	return false;
 }
 
@@ -329,7 +329,7 @@ target_has_expired(SignalTarget *target, Snapshot snapshot)
  * exist or is hidden from the current user. Raises 42501 if the user can read it but not signal it.
  */
 static bool
-find_target(SignalTarget *target)
+find_signal_target(SignalTarget *target)
 {
 	Snapshot snapshot = store_get_snapshot();
 	text *enqueued_by = NULL;
@@ -419,12 +419,12 @@ send_signal(SignalTarget *target, text *name, const Jsonb *payload, text *unique
 	TimestampTz now;
 	bool awaited;
 
-	if (!find_target(target))
+	if (!find_signal_target(target))
 		return "not_found";
 	queue_check_json(target->queue, payload, "payload");
-	signals_lock(target->queue, target->job_id);
+	signals_lock_inbox(target->queue, target->job_id);
 	/* Recheck, in case the job finished while we waited for the lock. */
-	if (!find_target(target))
+	if (!find_signal_target(target))
 		return "not_found";
 	now = clock_now();
 	snapshot = store_get_snapshot();

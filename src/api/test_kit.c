@@ -54,7 +54,7 @@ PG_FUNCTION_INFO_V1(jobq_clock_time);
  * user can modify some queue.
  */
 static DbSlot *
-test_call_check(const char *function_name)
+check_test_call_allowed(const char *function_name)
 {
 	DbSlot *db = check_call_allowed(function_name, CALL_TEST_ONLY);
 
@@ -81,7 +81,7 @@ set_clock_offset(DbSlot *db, int64 offset_usecs, bool local)
 Datum
 jobq_test_clock(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = test_call_check("test_clock");
+	DbSlot *db = check_test_call_allowed("test_clock");
 	int64 offset_usecs;
 
 	arg_not_null(fcinfo, 0, "ahead");
@@ -99,7 +99,7 @@ jobq_test_clock(PG_FUNCTION_ARGS)
 Datum
 jobq_test_settle(PG_FUNCTION_ARGS)
 {
-	xact_call_begin(test_call_check("test_settle"));
+	xact_call_begin(check_test_call_allowed("test_settle"));
 	test_transaction_settle();
 	xact_call_end(false);
 	PG_RETURN_VOID();
@@ -229,8 +229,8 @@ static bool
 poll_queues_idle(char **names, int n, TimestampTz until)
 {
 	bool advance_clock = !TIMESTAMP_IS_NOBEGIN(until);
-	DbSlot *db =
-		advance_clock ? test_call_check("wait_idle") : check_call_allowed("wait_idle", CALL_WAITS);
+	DbSlot *db = advance_clock ? check_test_call_allowed("wait_idle")
+							   : check_call_allowed("wait_idle", CALL_WAITS);
 	TimestampTz now = clock_now();
 	TimestampTz next;
 

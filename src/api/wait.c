@@ -388,7 +388,7 @@ wait_by_polling(int64 usecs, WaitCheckCallback check, void *arg)
 bool
 wait_for_job(int64 job_id, int64 usecs, WaitCheckCallback check, void *arg)
 {
-	WaiterState waiter = {.list = &jobq_shared->job_wait_lists[wake_job_slot(job_id)],
+	WaiterState waiter = {.list = &jobq_shared->job_wait_lists[wake_job_wait_list_index(job_id)],
 						  .max_sleep_ms = JOB_FINISH_POLL_MS};
 
 	pg_atomic_fetch_add_u32(&waiter.list->nwaiters, 1);
@@ -534,7 +534,7 @@ jobq_wait(PG_FUNCTION_ARGS)
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
 	request.groups = arg_group_filter(fcinfo, 2);
 	request.include_suspects = timeout == 0;
-	queue_set_from_arg(&request.set, fcinfo, 0);
+	queue_set_from_array_arg(&request.set, fcinfo, 0);
 	for (int i = 0; i < request.set.nnames; i++)
 		request.set.names[i] = DatumGetTextPCopy(PointerGetDatum(request.set.names[i]));
 	MemoryContextSwitchTo(oldcontext);

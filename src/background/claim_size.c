@@ -30,7 +30,7 @@ typedef struct RunTimeEstimate
 static RunTimeEstimate run_time_estimates[16];
 
 static RunTimeEstimate *
-get_estimate(int32 queue_id)
+get_run_time_estimate(int32 queue_id)
 {
 	RunTimeEstimate *estimate =
 		&run_time_estimates[(uint32) queue_id % lengthof(run_time_estimates)];
@@ -50,7 +50,7 @@ get_estimate(int32 queue_id)
 int
 claim_size_choose(QueueSlot *slot)
 {
-	RunTimeEstimate *estimate = get_estimate(slot->queue_id);
+	RunTimeEstimate *estimate = get_run_time_estimate(slot->queue_id);
 	int n = (int) Min(TARGET_BATCH_USECS / Max(estimate->avg_usecs, 1.0), MAX_CLAIM_SIZE);
 	int64 share = slot->counts[COUNT_READY] /
 				  max_int64(2 * executor_slot_count_for_queue(MyDatabaseId, slot->queue_id), 1);
@@ -62,7 +62,7 @@ claim_size_choose(QueueSlot *slot)
 void
 claim_size_record_run(int32 queue_id, TimestampTz start_time)
 {
-	RunTimeEstimate *estimate = get_estimate(queue_id);
+	RunTimeEstimate *estimate = get_run_time_estimate(queue_id);
 	TimestampTz now = GetCurrentTimestamp();
 
 	estimate->avg_usecs = estimate->avg_usecs * 0.8 + 0.2 * (double) Max(now - start_time, 1);

@@ -752,7 +752,7 @@ may_have_work(QueueSlot *slot)
 static bool
 serve_next_queue(void)
 {
-	int last = db->last_served_queue;
+	int last = db->last_served_queue_slot;
 	bool did_work = false;
 
 	retry_claim_at = DT_NOEND;
@@ -763,7 +763,7 @@ serve_next_queue(void)
 
 		if (!may_have_work(slot) || !executor_share_assign_queue(my_slot, slot))
 			continue;
-		db->last_served_queue = slot - jobq_queues;
+		db->last_served_queue_slot = slot - jobq_queues;
 		handler_run_set_watchdog(true);
 		did_work = claim_and_run_jobs(slot);
 		executor_slot_release_queue(my_slot);

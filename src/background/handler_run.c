@@ -113,7 +113,7 @@ handler_run_should_exit(void)
 
 /* Has the shutdown grace period run out? Called from a signal handler. */
 static bool
-must_interrupt(TimestampTz now)
+shutdown_grace_expired(TimestampTz now)
 {
 	if (got_sigterm && now - sigterm_at >= jobq_stop_timeout * INT64CONST(1000))
 		return true;
@@ -134,7 +134,7 @@ get_interrupt_reason(TimestampTz now)
 		return HANDLER_CANCELLED;
 	if (now >= deadline)
 		return HANDLER_TIMED_OUT;
-	if (must_interrupt(now))
+	if (shutdown_grace_expired(now))
 		return sigterm_from_handler ? HANDLER_SELF_TERMINATED : HANDLER_STOPPED;
 	return HANDLER_NOT_INTERRUPTED;
 }
@@ -153,9 +153,10 @@ watchdog_tick(void)
 		interrupt_reason = get_interrupt_reason(now);
 		overdue_ticks = 0;
 	}
-	if (committing && !(got_sigterm && must_interrupt(now)))
+	if (committing && !(got_sigterm && shutdown_grace_expired(now)))
 		return;
-	if (handler_running ? interrupt_reason == HANDLER_NOT_INTERRUPTED : !must_interrupt(now))
+	if (handler_running ? interrupt_reason == HANDLER_NOT_INTERRUPTED
+						: !shutdown_grace_expired(now))
 		return;
 	if (overdue_ticks++ > MAX_OVERDUE_TICKS)
 		ProcDiePending = true;

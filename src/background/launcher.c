@@ -480,7 +480,7 @@ start_due_schedulers(void)
 
 /* Perform one cycle of the launcher's work. Returns the time at which the next cycle is due. */
 static TimestampTz
-check_databases(void)
+run_launcher_cycle(void)
 {
 	/* Order matters: earlier steps get first pick of the free worker slots. */
 	static TimestampTz (*const steps[])(void) = {launch_executors, start_probes,
@@ -546,7 +546,7 @@ jobq_launcher_main(Datum arg)
 		background_worker_reload_config();
 		if (jobq_enabled && !was_enabled)
 			jobq_shared->enabled_since = clock_now();
-		next = check_databases();
+		next = run_launcher_cycle();
 		now = clock_now();
 		if (!TIMESTAMP_IS_NOEND(next))
 			ms = next <= now

@@ -164,7 +164,7 @@ find_slot(void)
 
 /* Remember the start request count, so that report_cannot_run() can detect newer requests. */
 static void
-save_request_count(void)
+save_start_request_count(void)
 {
 	DbSlot *db = find_slot();
 
@@ -179,8 +179,8 @@ save_request_count(void)
  * Log why the scheduler cannot run (only at DEBUG1 after the first time), and clear the pending
  * start request. Must be called in a transaction.
  *
- * If a new request has arrived since save_request_count(), leave it in place. It may come from a
- * transaction that fixed the problem, for example by running adopt() or CREATE EXTENSION.
+ * If a new request has arrived since save_start_request_count(), leave it in place. It may come
+ * from a transaction that fixed the problem, for example by running adopt() or CREATE EXTENSION.
  */
 static void
 report_cannot_run(const char *reason)
@@ -502,7 +502,7 @@ jobq_scheduler_main(Datum arg)
 	before_shmem_exit(scheduler_exit, (Datum) 0);
 	background_worker_connect(fixed_settings, lengthof(fixed_settings));
 
-	save_request_count();
+	save_start_request_count();
 	task_context.db = try_find_installation(&task_context.ext_oid);
 	if (task_context.db == NULL)
 		proc_exit(0);

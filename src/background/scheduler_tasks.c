@@ -60,7 +60,7 @@ static TimestampTz last_clock_reading = 0; /* time of the last check_for_clock_j
 
 /* Undo the effects of a run that failed or could not start. Must not throw an error. */
 static void
-undo_run(TaskContext *task)
+undo_task_run(TaskContext *task)
 {
 	if (tasks[task->id]->undo)
 		tasks[task->id]->undo(task);
@@ -86,7 +86,7 @@ handle_task_failure(TaskContext *task)
 		EmitErrorReport();
 	AbortOutOfAnyTransaction();
 	FlushErrorState();
-	undo_run(task);
+	undo_task_run(task);
 	if (task_current_item() == 0 && task->xact_started && state->single_item_runs_left == 0)
 		state->single_item_runs_left = NUM_SINGLE_ITEM_RUNS;
 	else if (task_current_item() == 0 || !task_skip_item(lock_timed_out))
@@ -129,7 +129,7 @@ run_task(TaskContext *task, TaskId id)
 		CHECK_FOR_INTERRUPTS();
 		tasks[id]->run(task);
 		if (task->blocked_by_ddl || task->exit_reason != SCHEDULER_EXIT_NONE)
-			undo_run(task);
+			undo_task_run(task);
 		else
 			task_finish(task);
 		task_running = false;
@@ -159,11 +159,11 @@ check_for_clock_jump(TaskContext *task)
 		return;
 	for (int i = 0; i < NUM_TASKS; i++)
 		retry_states[i].not_before = DT_NOBEGIN;
-	task_retry_skipped();
+	task_retry_skipped_items();
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		SpinLockAcquire(&jobq_queues[i].mutex);
-		if (task_owns_slot(task, &jobq_queues[i]))
+		if (task_owns_queue_slot(task, &jobq_queues[i]))
 			jobq_queues[i].next_due_at = DT_NOBEGIN;
 		SpinLockRelease(&jobq_queues[i].mutex);
 	}
@@ -250,5 +250,5 @@ void
 scheduler_tasks_undo(TaskContext *task)
 {
 	if (task_running)
-		undo_run(task);
+		undo_task_run(task);
 }

@@ -294,7 +294,7 @@ compare_ids(const void *a, const void *b)
 
 /* Like arg_int64_array(), but sort the IDs in ascending order and remove duplicates and NULLs. */
 int64 *
-arg_id_set(FunctionCallInfo fcinfo, int argno, const char *argname, int *n)
+arg_sorted_unique_ids(FunctionCallInfo fcinfo, int argno, const char *argname, int *n)
 {
 	int nelems;
 	int64 *ids = arg_int64_array(fcinfo, argno, argname, PG_INT64_MIN, &nelems);

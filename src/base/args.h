@@ -40,7 +40,8 @@ extern Datum *arg_per_job_array(FunctionCallInfo fcinfo, int argno, const char *
 								bool **nulls);
 extern int64 *arg_int64_array(FunctionCallInfo fcinfo, int argno, const char *argname,
 							  int64 null_value, int *n);
-extern int64 *arg_id_set(FunctionCallInfo fcinfo, int argno, const char *argname, int *n);
+extern int64 *arg_sorted_unique_ids(FunctionCallInfo fcinfo, int argno, const char *argname,
+									int *n);
 extern Jsonb *arg_json_object(FunctionCallInfo fcinfo, int argno, const char *argname);
 extern OnConflict arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict default_value,
 								  bool allow_skip);

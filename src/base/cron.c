@@ -102,7 +102,7 @@ is_last_weekday_suffix(const CronField *f, const char *p)
  * overflow, huge numbers are clamped to a value that is still out of range.
  */
 static bool
-read_value(const char **p, const CronField *f, int *value)
+parse_field_value(const char **p, const CronField *f, int *value)
 {
 	if (isdigit((unsigned char) **p))
 	{
@@ -145,7 +145,7 @@ parse_item(const char *expr_text, int field, const char *item, CronFieldValues *
 		p++;
 	else
 	{
-		if (!read_value(&p, f, &lo))
+		if (!parse_field_value(&p, f, &lo))
 			report_invalid_field(expr_text, field, item, NULL);
 		if (lo < f->min || lo > f->max)
 			report_invalid_field(expr_text, field, item,
@@ -158,7 +158,7 @@ parse_item(const char *expr_text, int field, const char *item, CronFieldValues *
 		if (*p == '-')
 		{
 			p++;
-			if (!read_value(&p, f, &hi))
+			if (!parse_field_value(&p, f, &hi))
 				report_invalid_field(expr_text, field, item, NULL);
 			if (hi < f->min || hi > f->max)
 				report_invalid_field(
@@ -179,7 +179,7 @@ parse_item(const char *expr_text, int field, const char *item, CronFieldValues *
 	if (*p == '/')
 	{
 		p++;
-		if (!isdigit((unsigned char) *p) || !read_value(&p, f, &step))
+		if (!isdigit((unsigned char) *p) || !parse_field_value(&p, f, &step))
 			report_invalid_field(expr_text, field, item, "The step after \"/\" must be a number.");
 		if (step < 1 || step > range_size)
 			report_invalid_field(expr_text, field, item,
@@ -280,7 +280,7 @@ parse_nickname(const char *expr_text, const char *word, CronExpr *e)
 
 /* Parse "every UNIT" or "every N UNIT". */
 static void
-parse_every(const char *expr_text, char **words, int n, CronExpr *e)
+parse_every_expression(const char *expr_text, char **words, int n, CronExpr *e)
 {
 	static const struct
 	{
@@ -344,7 +344,7 @@ read_digits(const char **p, int digits)
  * there was one. Returns false if the remaining text is anything else.
  */
 static bool
-read_offset(const char *p, bool *has_offset, int *seconds)
+parse_utc_offset(const char *p, bool *has_offset, int *seconds)
 {
 	int sign = *p == '-' ? -1 : 1;
 	int hours;
@@ -368,7 +368,7 @@ read_offset(const char *p, bool *has_offset, int *seconds)
 
 /* Parse the words following "at", in the format YYYY-MM-DD HH:MM[:SS][offset]. */
 static void
-parse_at(const char *expr_text, char **words, int n, CronExpr *e)
+parse_at_expression(const char *expr_text, char **words, int n, CronExpr *e)
 {
 	const char *p = n > 0 ? words[0] : "";
 	int year = read_digits(&p, 4);
@@ -392,7 +392,7 @@ parse_at(const char *expr_text, char **words, int n, CronExpr *e)
 		second = (p++, read_digits(&p, 2));
 	ok = ok && year >= 1970 && month >= 1 && month <= 12 && day >= 1 &&
 		 day <= day_tab[isleap(year)][month - 1] && hour >= 0 && hour <= 23 && minute >= 0 &&
-		 minute <= 59 && second >= 0 && second <= 59 && read_offset(p, &e->at_is_utc, &offset);
+		 minute <= 59 && second >= 0 && second <= 59 && parse_utc_offset(p, &e->at_is_utc, &offset);
 	if (!ok)
 		report_invalid_expression(expr_text,
 								  "The word \"at\" must be followed by a valid date and time.",
@@ -425,10 +425,10 @@ cron_parse(const char *text, CronExpr *e)
 		for (int i = 0; i < Min(n, 3); i++)
 			for (char *c = words[i]; *c; c++)
 				*c = pg_ascii_tolower((unsigned char) *c);
-		parse_every(text, words, n, e);
+		parse_every_expression(text, words, n, e);
 	}
 	else if (n > 0 && pg_strcasecmp(words[0], "at") == 0)
-		parse_at(text, words + 1, n - 1, e);
+		parse_at_expression(text, words + 1, n - 1, e);
 	else if (n == 1 && words[0][0] == '@')
 		parse_nickname(text, words[0], e);
 	else if (n == NUM_FIELDS)

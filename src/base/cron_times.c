@@ -155,7 +155,7 @@ fires_in_repeated_hour(const CronExpr *e, int64 local)
 
 /* Position the iterator on the segment that contains the given instant. */
 static void
-find_segment(CronIterator *iter, int64 at)
+seek_utc_offset_segment(CronIterator *iter, int64 at)
 {
 	pg_time_t t = at;
 	pg_time_t boundary;
@@ -183,7 +183,7 @@ next_segment(CronIterator *iter, int64 *instant)
 	bool jumped = false;
 
 	iter->max_local_time = Max(iter->max_local_time, start + iter->utc_offset);
-	find_segment(iter, start);
+	seek_utc_offset_segment(iter, start);
 	iter->next_local_time = start + iter->utc_offset;
 	if (fixed && iter->max_local_time < iter->next_local_time && start > iter->after)
 	{
@@ -209,7 +209,7 @@ cron_iterator_init(CronIterator *iter, const CronExpr *expr, pg_tz *tz, Timestam
 	iter->end = Min(iter->after + SEARCH_HORIZON_SECS, to_unix(END_TIMESTAMP) - 1);
 	if (expr->kind == CRON_EVERY || (expr->kind == CRON_AT && expr->at_is_utc))
 		return;
-	find_segment(iter, iter->after - MAX_CLOCK_SETBACK_SECS);
+	seek_utc_offset_segment(iter, iter->after - MAX_CLOCK_SETBACK_SECS);
 	iter->max_local_time = iter->after - MAX_CLOCK_SETBACK_SECS + iter->utc_offset;
 	iter->next_local_time = iter->after + 1 + iter->utc_offset;
 	while (iter->segment_end <= iter->after)

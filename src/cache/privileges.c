@@ -288,7 +288,7 @@ privileges_is_admin(void)
 
 /* Return true if the role has EXECUTE privilege on the named jobq function. */
 bool
-privileges_may_call(const char *function_name, Oid role)
+privileges_may_call_function(const char *function_name, Oid role)
 {
 	CatCList *list;
 	Oid schema = get_namespace_oid(JOBQ_SCHEMA, true);
@@ -310,7 +310,7 @@ privileges_may_call(const char *function_name, Oid role)
 bool
 privileges_may_create_queue(Oid role)
 {
-	return privileges_may_call("create_queue", role);
+	return privileges_may_call_function("create_queue", role);
 }
 
 /* Pick one privilege from the bitmask to suggest in an error hint, and return its name. */

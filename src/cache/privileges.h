@@ -46,7 +46,7 @@ extern bool privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef 
 									  bool allow_enqueuer);
 extern bool privileges_held_on_queue_id(int32 queue_id, uint32 privileges);
 extern bool privileges_is_admin(void);
-extern bool privileges_may_call(const char *function_name, Oid role);
+extern bool privileges_may_call_function(const char *function_name, Oid role);
 extern bool privileges_may_create_queue(Oid role);
 extern QueueInfo *privileges_require_queue(const text *name, uint32 privileges);
 extern QueueInfo *privileges_require_queue_arg(FunctionCallInfo fcinfo, int argno,

@@ -271,7 +271,7 @@ read_limit_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
  * because the waiting sessions can't see them yet.
  */
 static void
-publish_limit(const QueueInfo *queue)
+publish_limit_settings(const QueueInfo *queue)
 {
 	QueueSlot *slot;
 
@@ -393,7 +393,7 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->slots_freed_seen = pg_atomic_read_u32(&jobq_shared->num_slots_freed);
 	queue->slot = shmem_get_queue_slot(MyDatabaseId, installation_extension_oid(false), id);
 	read_limit_members(queue, rel, snapshot);
-	publish_limit(queue);
+	publish_limit_settings(queue);
 	queue->exists = true;
 	queue->generation++;
 

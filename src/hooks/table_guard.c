@@ -31,7 +31,7 @@ static int utility_depth = 0; /* nesting depth of utility statements */
  * indexes. Always returns false while an extension script or pg_upgrade is creating them.
  */
 static bool
-is_guarded(Oid relid)
+relation_is_guarded(Oid relid)
 {
 	if (!OidIsValid(relid))
 		return false;
@@ -50,7 +50,7 @@ reject_if_guarded(const RangeVar *relation, const char *action)
 {
 	Oid relid = relation ? RangeVarGetRelid(relation, NoLock, true) : InvalidOid;
 
-	if (is_guarded(relid) && table_ownercheck_compat(relid, GetUserId()))
+	if (relation_is_guarded(relid) && table_ownercheck_compat(relid, GetUserId()))
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
@@ -233,7 +233,7 @@ void
 table_guard_end(Oid relid)
 {
 	utility_depth--;
-	if (is_guarded(relid))
+	if (relation_is_guarded(relid))
 		restore_enable_always_triggers(relid);
 }
 
@@ -260,7 +260,7 @@ check_trigger(Oid trigger)
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
 
-	if (!is_guarded(row.tgrelid) ||
+	if (!relation_is_guarded(row.tgrelid) ||
 		(row.tgisinternal && (row.tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE))
 		return;
 	if (OidIsValid(row.tgconstrrelid))
@@ -285,7 +285,7 @@ check_trigger(Oid trigger)
 static void
 check_rewrite(Oid relid)
 {
-	if (utility_depth == 0 && is_guarded(relid))
+	if (utility_depth == 0 && relation_is_guarded(relid))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot rewrite %s while it is in use", qualified_relation_name(relid)),

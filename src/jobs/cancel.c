@@ -62,7 +62,7 @@ request_cancel_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int
 static TM_Result
 request_cancel_in_job_row(JobTables *tables, TupleTableSlot *job, bool wait)
 {
-	TM_Result result = outgoing_job_mark(tables->job, job, wait);
+	TM_Result result = outgoing_job_lock_and_outdate(tables->job, job, wait);
 
 	if (result == TM_Ok)
 		store_job_set_flag(tables->job, job, Anum_job_cancel_requested);
@@ -120,7 +120,7 @@ cancel_active_job(JobTables *tables, StoreTable *leases, Lease *lease, int posit
 	if (result == TM_WouldBlock && wait)
 	{
 		/* Interrupt the handler now, since it may hold the lock itself (after extend(), say). */
-		executor_slot_cancel(MyDatabaseId, id);
+		executor_slot_cancel_job(MyDatabaseId, id);
 		if (!has_key && wait_for_heartbeat(tables->job, job, leases, lease))
 			return false;
 		result = request_cancel_in_job_row(tables, job, true);

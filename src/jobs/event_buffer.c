@@ -308,7 +308,7 @@ find_scan_start(const EventReader *reader, uint64 position)
 
 /* Tell the reader that it has missed the events in [first, position). */
 static void
-record_gap(EventReader *reader, uint64 first, uint64 position)
+record_missed_events(EventReader *reader, uint64 first, uint64 position)
 {
 	if (position == first)
 		return;
@@ -382,7 +382,7 @@ event_read(EventReader *reader, EventRecord *records, int max)
 		if (reader->first_available > record->position)
 			reader->first_available = record->position;
 		if (!gap_checked)
-			record_gap(reader, position, record->position);
+			record_missed_events(reader, position, record->position);
 		gap_checked = true;
 		reader->stalled = record->state == EVENT_RESERVED;
 		timed_out = reader->stalled && reservation_timed_out(record);
@@ -395,7 +395,7 @@ event_read(EventReader *reader, EventRecord *records, int max)
 			records[n++] = *record;
 	}
 	if (!gap_checked && position < db->next_event_pos)
-		record_gap(reader, position, db->next_event_pos);
+		record_missed_events(reader, position, db->next_event_pos);
 	if (!gap_checked || reader->events_lost)
 		reader->last_position = Max(reader->last_position, reader->first_available - 1);
 	LWLockRelease(&jobq_shared->event_lock);

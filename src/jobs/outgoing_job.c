@@ -30,7 +30,7 @@
  * that the job is still active.
  */
 TM_Result
-outgoing_job_mark(StoreTable *table, TupleTableSlot *job, bool wait)
+outgoing_job_lock_and_outdate(StoreTable *table, TupleTableSlot *job, bool wait)
 {
 	Snapshot snapshot = store_get_snapshot();
 	ItemPointerData tid = job->tts_tid;
@@ -50,7 +50,7 @@ outgoing_job_mark(StoreTable *table, TupleTableSlot *job, bool wait)
  * left its lease, so that later attempts to mark or finish this run will fail.
  */
 bool
-outgoing_job_check(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
+job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
 {
 	/* The group lease's lock isn't enough, since some calls update an active job without it. */
 	if (lease->group_id > 0 &&
@@ -76,12 +76,12 @@ outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot, const QueueI
 	bool locked;
 
 	if (key == NULL || slot_bool(job, Anum_job_outdated) ||
-		!store_keys_may_exist(table, INDEX_JOB_OUTGOING, 0))
+		!store_unique_keys_may_exist(table, INDEX_JOB_OUTGOING, 0))
 		return true;
 	outgoing = store_create_slot(table);
 	locked =
 		store_unique_find_job(table, INDEX_JOB_OUTGOING, snapshot, queue->id, key, outgoing) == 0 ||
-		outgoing_job_mark(table, outgoing, true) == TM_Ok;
+		outgoing_job_lock_and_outdate(table, outgoing, true) == TM_Ok;
 	ExecDropSingleTupleTableSlot(outgoing);
 	return locked;
 }

@@ -286,10 +286,10 @@ record_finished_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Jo
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 
-	xact_add_count(queue, outcome_counters[outcome], 1);
+	xact_add_to_counter(queue, outcome_counters[outcome], 1);
 	event_emit_attempt_end(queue, outcome_events[outcome], job, attempt->number,
 						   attempt_duration(tables, attempt), NULL, attempt->result);
-	outcome_record(queue, job, tables->now, outcome, attempt->result, NULL);
+	outcome_record_finished_job(queue, job, tables->now, outcome, attempt->result, NULL);
 	wake_record_finished_job(job_id);
 	if (outcome == OUTCOME_COMPLETED)
 		xact_record_duration(queue, LATENCY_RUN, attempt_duration(tables, attempt));
@@ -382,7 +382,7 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 	slot_copy_attr(job, Anum_job_cost, dead, Anum_dead_letter_cost);
 	slot_set(job, Anum_job_was_dead, BoolGetDatum(true));
 	ExecStoreVirtualTuple(job);
-	xact_add_count(queue, COUNT_DEAD, -1);
+	xact_add_to_counter(queue, COUNT_DEAD, -1);
 	outcome_record_revival(queue, dead);
 	if (queue->keep_completed != 0)
 	{
@@ -414,10 +414,10 @@ transition_delete(JobTables *tables, QueueInfo *queue, TupleTableSlot *job)
 	(void) steps_remove(queue, job_id, 0, 0, STEPS_DISCARD);
 	store_failures_delete(job_id);
 	if (!slot_attisnull(job, Anum_job_unique_key))
-		store_windows_delete(store_ensure_open(&tables->unique_window, TABLE_UNIQUE_WINDOW),
-							 queue->id, slot_text(job, Anum_job_unique_key), job_id, false);
+		store_unique_windows_delete(store_ensure_open(&tables->unique_window, TABLE_UNIQUE_WINDOW),
+									queue->id, slot_text(job, Anum_job_unique_key), job_id, false);
 	event_emit_job(queue, EVENT_DELETED, job, -1, EVENT_NO_DELAY, NULL);
-	outcome_record(queue, job, tables->now, OUTCOME_DELETED, NULL, NULL);
+	outcome_record_finished_job(queue, job, tables->now, OUTCOME_DELETED, NULL, NULL);
 	erase_add_job(job_id);
 	wake_record_finished_job(job_id);
 	return true;
@@ -468,7 +468,7 @@ transition_to_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, 
 		slot = store_insert_slot(store_ensure_open(&tables->delayed, TABLE_DELAYED), 0);
 		store_delayed_fill(slot, &ticket);
 		store_insert(tables->delayed, &slot, 1);
-		xact_add_count(queue, ticket_counter(TABLE_DELAYED, &ticket), 1);
+		xact_add_to_counter(queue, ticket_counter(TABLE_DELAYED, &ticket), 1);
 		xact_record_delayed_ticket(queue, visible_at);
 		/* A pending job's last dependency may have finished while we held its ticket. */
 		if (TIMESTAMP_IS_NOEND(visible_at))
@@ -487,7 +487,7 @@ transition_to_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, 
 		slot = store_insert_slot(store_ensure_open(&tables->ready, TABLE_READY), 0);
 		store_ready_fill(slot, &ticket);
 		store_insert(tables->ready, &slot, 1);
-		xact_add_count(queue, COUNT_READY, 1);
+		xact_add_to_counter(queue, COUNT_READY, 1);
 		xact_record_ready_tickets(queue, ticket.lane, ticket.priority, ticket.seq, ticket.seq, 1);
 	}
 }
@@ -579,7 +579,7 @@ enqueue_to_dead_letter_queue(JobTables *tables, QueueInfo *target, TupleTableSlo
 	slot_set(slot, Anum_job_headers, transition_add_origin_header((Datum) 0, true, origin));
 	store_insert(tables->job, &slot, 1);
 	id_clear_inflight();
-	xact_add_count(target, TOTAL_ENQUEUED, 1);
+	xact_add_to_counter(target, TOTAL_ENQUEUED, 1);
 	event_emit_job(target, EVENT_WAITING, slot, 0, EVENT_NO_DELAY, NULL);
 	transition_requeue(tables, target, slot, 0, tables->now);
 }
@@ -630,7 +630,7 @@ add_dead_letter(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int at
 	if (lease)
 		store_lost_lease_fill(slot, Anum_dead_letter_token, lease);
 	store_insert(dead, &slot, 1);
-	xact_add_count(queue, COUNT_DEAD, 1);
+	xact_add_to_counter(queue, COUNT_DEAD, 1);
 }
 
 /*
@@ -683,7 +683,7 @@ retry_delay(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
  * before the retry also becomes a dead letter, so that its error gets noticed; the result is then
  * FAIL_EXPIRED.
  */
-FailResult
+JobFailResult
 transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
 				const JobFailure *failure, TimestampTz *retry_at)
 {
@@ -708,7 +708,7 @@ transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const 
 
 	if (!failure->crashed)
 		store_job_set_crashes(tables->job, job, 0, 0);
-	xact_add_count(queue, TOTAL_FAILED, 1);
+	xact_add_to_counter(queue, TOTAL_FAILED, 1);
 	if (!failure->is_free_attempt && attempts_used(job, attempt->number) >= 3)
 		xact_record_repeated_failure(queue, job_id);
 	store_failure_insert(&(FailureRow){
@@ -729,14 +729,14 @@ transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const 
 			*retry_at = next_attempt_at;
 		else
 			transition_requeue(tables, queue, job, attempt->number, next_attempt_at);
-		xact_add_count(queue, TOTAL_RETRIED, 1);
+		xact_add_to_counter(queue, TOTAL_RETRIED, 1);
 		event_emit_job(queue, EVENT_RETRYING, job, attempt->number, retry_in, error);
 		return FAIL_RETRY;
 	}
 
 	/* Delete the row first, since that refreshes the slot if a user has updated it manually. */
 	(void) delete_job_row(tables, job, 0);
-	outcome_record(queue, job, tables->now, OUTCOME_DEAD, NULL, error);
+	outcome_record_finished_job(queue, job, tables->now, OUTCOME_DEAD, NULL, error);
 	/* Make the failure inserted above visible, so that it is moved into the dead letter. */
 	CommandCounterIncrement();
 	steps = steps_remove(queue, job_id, 0, 0, STEPS_KEEP_ALL);

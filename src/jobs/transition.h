@@ -69,7 +69,7 @@ typedef struct JobFailure
 	const char *reason;   /* value for jobq.dead_letters.reason, if the job isn't retried */
 	int64 retry_in_usecs; /* retry delay, or RETRY_IN_DEFAULT for the queue's backoff */
 	bool retryable;       /* if false, mark the job dead even if attempts remain */
-	bool crashed;         /* crash_record() has counted the attempt as a crash */
+	bool crashed;         /* crash_record_for_job() has counted the attempt as a crash */
 	bool is_free_attempt; /* the crash doesn't count toward max_attempts */
 } JobFailure;
 
@@ -84,13 +84,13 @@ typedef struct DeadJobOrigin
 	TimestampTz died_at;
 } DeadJobOrigin;
 
-typedef enum FailResult
+typedef enum JobFailResult
 {
 	FAIL_RETRY,
 	FAIL_DEAD,
 	FAIL_EXPIRED, /* dead, because it would expire before its next attempt */
 	FAIL_BLOCKED
-} FailResult;
+} JobFailResult;
 
 extern void transition_begin(JobTables *tables);
 extern void transition_end(JobTables *tables);
@@ -104,9 +104,9 @@ extern bool transition_cancel_outgoing(JobTables *tables, QueueInfo *queue, Tupl
 extern void transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *dead,
 									 const JobAttempt *attempt);
 extern const text *transition_truncate_error(const text *error);
-extern FailResult transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
-								  const JobAttempt *attempt, const JobFailure *failure,
-								  TimestampTz *retry_at);
+extern JobFailResult transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+									 const JobAttempt *attempt, const JobFailure *failure,
+									 TimestampTz *retry_at);
 extern void transition_set_release_reason(JobTables *tables, TupleTableSlot *job,
 										  const JobAttempt *attempt, const text *reason,
 										  bool no_handler, TimestampTz since);

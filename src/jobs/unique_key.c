@@ -88,11 +88,12 @@ unique_key_prepare_lookups(UniqueKeyContext *ctx, int nkeys)
 {
 	int32 queue_id = nkeys < MIN_KEYS_FOR_PRECHECK ? 0 : ctx->queue->id;
 
-	ctx->has_dead_jobs = store_keys_may_exist(ctx->dead_letter, INDEX_DEAD_LETTER_KEY, queue_id);
+	ctx->has_dead_jobs =
+		store_unique_keys_may_exist(ctx->dead_letter, INDEX_DEAD_LETTER_KEY, queue_id);
 	ctx->has_outgoing_jobs =
-		store_keys_may_exist(ctx->lookup.job_table, INDEX_JOB_OUTGOING, queue_id);
+		store_unique_keys_may_exist(ctx->lookup.job_table, INDEX_JOB_OUTGOING, queue_id);
 	ctx->has_reservations =
-		store_keys_may_exist(ctx->unique_window, INDEX_UNIQUE_WINDOW_PKEY, queue_id);
+		store_unique_keys_may_exist(ctx->unique_window, INDEX_UNIQUE_WINDOW_PKEY, queue_id);
 }
 
 /*
@@ -120,7 +121,7 @@ unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key)
 			ctx->lookup.job_table, INDEX_JOB_OUTGOING, snapshot, queue_id, key, ctx->outgoing_row);
 	if (ctx->has_reservations && ctx->redriven_job_id == 0)
 		conflicts->reservation =
-			store_window_find(ctx->unique_window, snapshot, queue_id, key, clock_now());
+			store_unique_window_find(ctx->unique_window, snapshot, queue_id, key, clock_now());
 	store_release_snapshot(snapshot);
 	return conflicts->dead_job_id != 0 || conflicts->outgoing_job_id != 0 ||
 		   conflicts->reservation.job_id != 0;
@@ -255,8 +256,8 @@ unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id, Timesta
 	if (reservation->job_id == job_id)
 		until = Max(until, reservation->until);
 	if (ctx->has_reservations)
-		store_windows_delete(ctx->unique_window, ctx->queue->id, key,
-							 reservation->job_id == job_id ? 0 : reservation->job_id, true);
-	store_window_insert(ctx->unique_window, ctx->queue->id, key, job_id, since, until);
+		store_unique_windows_delete(ctx->unique_window, ctx->queue->id, key,
+									reservation->job_id == job_id ? 0 : reservation->job_id, true);
+	store_unique_window_insert(ctx->unique_window, ctx->queue->id, key, job_id, since, until);
 	scheduler_request_task(TASK_DELETE_EXPIRED_UNIQUE_KEYS, until);
 }

@@ -46,13 +46,13 @@ waiting_job_remove_ticket(JobTables *tables, QueueInfo *queue, TupleTableSlot *j
 	if (!store_ticket_find(table_id, table, snapshot, job_id, queue->id, priority, &ticket))
 		return JOB_REMOVE_NOT_WAITING;
 	if (table_id == TABLE_READY)
-		xact_preallocate();
+		xact_preallocate_lists();
 	result = remove_row(table, &ticket.tid, snapshot, wait);
 	if (result != JOB_REMOVE_OK)
 		return result;
 	if (table_id == TABLE_READY)
 		xact_record_removed_ticket(queue, ticket.lane, ticket.priority, ticket.seq);
-	xact_add_count(queue, ticket_counter(table_id, &ticket), -1);
+	xact_add_to_counter(queue, ticket_counter(table_id, &ticket), -1);
 	location->ticket = ticket;
 	location->attempt = ticket.attempt;
 	location->visible_at = ticket.visible_at;
@@ -86,7 +86,7 @@ remove_from_backlog(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, bo
 			return JOB_REMOVE_NOT_WAITING;
 		if (remove_row(backlog, &location->backlog_row.tid, snapshot, wait) != JOB_REMOVE_OK)
 			return JOB_REMOVE_BUSY;
-		xact_add_count(queue, backlog_counter(&location->backlog_row), -1);
+		xact_add_to_counter(queue, backlog_counter(&location->backlog_row), -1);
 		backlog_record_change(queue, key, location->backlog_row.not_before == 0);
 	}
 	location->ticket.seq = 0;
@@ -167,7 +167,7 @@ restore_ready_ticket(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, T
 	ticket->bytes = 0; /* the payload may have changed */
 	store_ready_fill(slot, ticket);
 	store_insert(tables->ready, &slot, 1);
-	xact_add_count(queue, COUNT_READY, 1);
+	xact_add_to_counter(queue, COUNT_READY, 1);
 	xact_record_ready_tickets(queue, ticket->lane, ticket->priority, ticket->seq, ticket->seq, 1);
 	transition_schedule_expiry(job);
 }

@@ -38,7 +38,7 @@ record_rollback_crash(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 						  .retry_in_usecs = RETRY_IN_DEFAULT,
 						  .retryable = true};
 
-	crash_record(tables, queue, job, attempt, &failure);
+	crash_record_for_job(tables, queue, job, attempt, &failure);
 	return failure;
 }
 

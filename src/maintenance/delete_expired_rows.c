@@ -159,7 +159,7 @@ static CleanupStatements outcome_cleanup = {
 
 /* Delete up to MAX_ROWS_PER_XACT expired rows, and schedule the task's next run. */
 static void
-delete_expired(TaskContext *task, CleanupStatements *statements)
+delete_expired_batch(TaskContext *task, CleanupStatements *statements)
 {
 	TimestampTz now = clock_now();
 	Datum args[2] = {TimestampTzGetDatum(now), Int32GetDatum(MAX_ROWS_PER_XACT)};
@@ -184,19 +184,19 @@ delete_expired(TaskContext *task, CleanupStatements *statements)
 static void
 delete_once_records(TaskContext *task)
 {
-	delete_expired(task, &once_record_cleanup);
+	delete_expired_batch(task, &once_record_cleanup);
 }
 
 static void
 delete_unique_windows(TaskContext *task)
 {
-	delete_expired(task, &unique_window_cleanup);
+	delete_expired_batch(task, &unique_window_cleanup);
 }
 
 static void
 delete_members(TaskContext *task)
 {
-	delete_expired(task, &member_cleanup);
+	delete_expired_batch(task, &member_cleanup);
 }
 
 static void
@@ -207,7 +207,7 @@ delete_outcomes(TaskContext *task)
 	if (retain_until > clock_now())
 		task->next_run_at = retain_until;
 	else
-		delete_expired(task, &outcome_cleanup);
+		delete_expired_batch(task, &outcome_cleanup);
 }
 
 const SchedulerTask delete_expired_once_records = {.name = "delete expired once records",

@@ -136,7 +136,7 @@ due_scan_run(DueScanState *state, const DueScanPass *pass, const DueScanSpec *sp
 void
 due_scan_skip(DueScanPass *pass, TimestampTz due_at, TimestampTz retry_at)
 {
-	pass->earliest_skipped = Min(pass->earliest_skipped, due_at);
+	pass->earliest_skipped_due_at = Min(pass->earliest_skipped_due_at, due_at);
 	pass->retry_at = Min(pass->retry_at, retry_at);
 }
 
@@ -167,7 +167,7 @@ end_pass(DueScanPass *pass)
 		retry = min_int64(retry, clock_now() + pass->backoff_usecs);
 	}
 	pass->skipped_locked_rows = false;
-	pass->earliest_skipped = pass->retry_at = DT_NOEND;
+	pass->earliest_skipped_due_at = pass->retry_at = DT_NOEND;
 	return retry;
 }
 
@@ -178,7 +178,7 @@ end_pass(DueScanPass *pass)
 TimestampTz
 due_scan_end(const DueScanState *state, DueScanPass *pass, TimestampTz *next)
 {
-	TimestampTz cursor = Min(state->scanned_up_to, pass->earliest_skipped);
+	TimestampTz cursor = Min(state->scanned_up_to, pass->earliest_skipped_due_at);
 
 	*next = state->scanned_up_to;
 	pass->in_progress = state->has_more;

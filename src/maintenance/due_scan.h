@@ -40,15 +40,15 @@ typedef struct DueScanPass
 	bool in_progress;      /* the previous scan stopped early */
 	TimestampTz resume_at; /* last index entry read by the previous scan */
 	int64 resume_id;
-	TimestampTz earliest_skipped; /* due time of earliest skipped row, or DT_NOEND */
-	TimestampTz retry_at;         /* when to retry the skipped rows */
-	bool skipped_locked_rows;     /* did we skip any rows because they were locked? */
-	int64 backoff_usecs;          /* current delay before retrying locked rows */
+	TimestampTz earliest_skipped_due_at; /* due time of earliest skipped row, or DT_NOEND */
+	TimestampTz retry_at;                /* when to retry the skipped rows */
+	bool skipped_locked_rows;            /* did we skip any rows because they were locked? */
+	int64 backoff_usecs;                 /* current delay before retrying locked rows */
 } DueScanPass;
 
-#define DUE_SCAN_PASS_INIT                                 \
-	{                                                      \
-		.earliest_skipped = DT_NOEND, .retry_at = DT_NOEND \
+#define DUE_SCAN_PASS_INIT                                        \
+	{                                                             \
+		.earliest_skipped_due_at = DT_NOEND, .retry_at = DT_NOEND \
 	}
 
 /* State of one transaction's scan. */

@@ -30,7 +30,7 @@
 
 #define MAX_ENTRIES_PER_XACT 5000 /* index entry budget per transaction */
 #define INDEX_DESCENT_COST 20     /* cost of one index descent, in entries */
-#define MAX_TAIL_ENTRIES 2000     /* index entries per check_tail() call */
+#define MAX_TAIL_ENTRIES 2000     /* index entries per check_tickets_past_cursor() call */
 #define MAX_CANDIDATES 256
 #define RECHECK_DELAY_USECS USECS_PER_SEC /* delay before STAGE_RECHECK */
 #define IDLE_TIME_FACTOR 100              /* minimum ratio of idle time to rescan time */
@@ -121,7 +121,7 @@ republish_tickets(LostTicketCandidate *cand)
  * possible, or else publish that range now to free its entry.
  */
 static void
-add_candidate(QueueSlot *slot, int32 queue_id, int16 priority, int64 seq)
+add_lost_ticket_candidate(QueueSlot *slot, int32 queue_id, int16 priority, int64 seq)
 {
 	LostTicketCandidate *cand =
 		num_lost_candidates > 0 ? &lost_candidates[num_lost_candidates - 1] : NULL;
@@ -183,8 +183,8 @@ next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, int16 *prior
  * dead entries, publish the last of those so that claims continue from there.
  */
 static void
-check_tail(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot, int16 priority,
-		   int64 position)
+check_tickets_past_cursor(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot,
+						  int16 priority, int64 position)
 {
 	ScanKeyData keys[4];
 	StoreEntryScan entry_scan;
@@ -214,7 +214,7 @@ check_tail(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot
 
 /*
  * Scan one priority in the current lane: first the range that its cursor has passed, then the rest
- * with check_tail(). If the budget runs out, we resume in the next transaction.
+ * with check_tickets_past_cursor(). If the budget runs out, we resume in the next transaction.
  */
 static void
 scan_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot, int16 priority)
@@ -245,7 +245,7 @@ scan_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snaps
 			CHECK_FOR_INTERRUPTS();
 			resume_key = DatumGetInt64(store_entry_get_key(&entry_scan, 4));
 			if (visible && !claim_cursor_in_open_interval(&cursor, resume_key, resume_key))
-				add_candidate(slot, queue_id, priority, resume_key);
+				add_lost_ticket_candidate(slot, queue_id, priority, resume_key);
 			if (--entry_budget <= 0)
 			{
 				complete = false;
@@ -257,7 +257,7 @@ scan_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snaps
 	}
 	if (!complete)
 		return;
-	check_tail(slot, queue_id, ready, snapshot, priority, position);
+	check_tickets_past_cursor(slot, queue_id, ready, snapshot, priority, position);
 	last_scanned_priority = priority;
 	resume_key = PG_INT64_MIN;
 }
@@ -340,7 +340,7 @@ scan_queues(TaskContext *task, StoreTable *ready, StoreTable *delayed, Snapshot 
 		int16 priority;
 
 		CHECK_FOR_INTERRUPTS();
-		if (!task_owns_slot(task, slot))
+		if (!task_owns_queue_slot(task, slot))
 		{
 			current_lane = NUM_LANES;
 			next_lane();

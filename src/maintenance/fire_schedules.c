@@ -258,7 +258,8 @@ record_missed_runs(DueSchedule *sched, TimestampTz latest)
  * machine resumes. Any other occurrence is merely late, and still fires.
  */
 static int
-first_to_fire(const DueSchedule *sched, const CronExpr *expr, const TimestampTz *instants, int n)
+first_occurrence_to_fire(const DueSchedule *sched, const CronExpr *expr,
+						 const TimestampTz *instants, int n)
 {
 	TimestampTz running_since =
 		max_int64(jobq_shared->enabled_since, installation_db_slot()->adopted_at);
@@ -301,7 +302,7 @@ fire_schedule(void *arg)
 	sched->cron_is_valid = true;
 
 	schedule_check_owner(sched->owner, sched->queue_id);
-	first = first_to_fire(sched, &expr, instants, n);
+	first = first_occurrence_to_fire(sched, &expr, instants, n);
 	spi_begin(&scope);
 	if (first > 0)
 		record_missed_runs(sched, instants[first - 1]);

@@ -49,7 +49,7 @@ log_dead_jobs_run(TaskContext *task)
 		return;
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
-		if (jobq_queues[i].num_dead_to_log == 0 || !task_owns_slot(task, &jobq_queues[i]))
+		if (jobq_queues[i].num_dead_to_log == 0 || !task_owns_queue_slot(task, &jobq_queues[i]))
 			continue;
 		log_dead_jobs_in_queue(&jobq_queues[i]);
 		task->min_delay_usecs = LOG_INTERVAL_USECS;

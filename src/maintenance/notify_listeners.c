@@ -55,7 +55,7 @@ notify_listeners_run(TaskContext *task)
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		QueueInfo *queue =
-			task_consume_flag(task, &jobq_queues[i], &jobq_queues[i].notify_requested);
+			task_consume_queue_flag(task, &jobq_queues[i], &jobq_queues[i].notify_requested);
 
 		if (queue)
 			Async_Notify(channel_name("jobq", queue->name), "");
@@ -225,7 +225,8 @@ add_lost_events(TaskContext *task, List **messages, const EventReader *reader, u
 	{
 		EventNotification *message;
 
-		if (!task_owns_slot(task, &jobq_queues[i]) || jobq_queues[i].last_evicted_event <= sent)
+		if (!task_owns_queue_slot(task, &jobq_queues[i]) ||
+			jobq_queues[i].last_evicted_event <= sent)
 			continue;
 		message = find_or_add_message(messages, jobq_queues[i].queue_id);
 		if (message->queue_name)

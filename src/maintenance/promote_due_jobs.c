@@ -96,7 +96,7 @@ next_due_time(TaskContext *task)
 	{
 		QueueSlot *slot = &jobq_queues[i];
 
-		if (!task_owns_slot(task, slot))
+		if (!task_owns_queue_slot(task, slot))
 			continue;
 		SpinLockAcquire(&slot->mutex);
 		due = Min(due, slot->next_due_at);
@@ -114,11 +114,11 @@ add_queue_if_due(TaskContext *task, QueueSlot *slot, TimestampTz now)
 	TimestampTz cursor = DT_NOBEGIN;
 	bool is_due = false;
 
-	if (!task_owns_slot(task, slot) || slot->next_due_at > now)
+	if (!task_owns_queue_slot(task, slot) || slot->next_due_at > now)
 		return;
 	memset(state, 0, sizeof(*state));
 	SpinLockAcquire(&slot->mutex);
-	if (task_owns_slot(task, slot) && slot->next_due_at <= now)
+	if (task_owns_queue_slot(task, slot) && slot->next_due_at <= now)
 	{
 		state->slot = slot;
 		state->queue_id = slot->queue_id;
@@ -227,7 +227,7 @@ save_scan_progress(TaskContext *task, QueuePromotionState *state)
 	if (slot == NULL)
 		return;
 	SpinLockAcquire(&slot->mutex);
-	if (task_owns_slot(task, slot) && slot->queue_id == state->queue_id)
+	if (task_owns_queue_slot(task, slot) && slot->queue_id == state->queue_id)
 	{
 		slot->delayed_cursor = Min(cursor, slot->earliest_new_due_at);
 		slot->next_due_at = Min(next, slot->earliest_new_due_at);
@@ -328,7 +328,7 @@ promote_due_jobs_undo(TaskContext *task)
 		if (state->slot == NULL)
 			continue;
 		SpinLockAcquire(&state->slot->mutex);
-		if (task_owns_slot(task, state->slot) && state->slot->queue_id == state->queue_id)
+		if (task_owns_queue_slot(task, state->slot) && state->slot->queue_id == state->queue_id)
 			state->slot->earliest_new_due_at =
 				Min(state->slot->earliest_new_due_at, state->earliest_new_due_at);
 		SpinLockRelease(&state->slot->mutex);

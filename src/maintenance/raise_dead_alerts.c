@@ -51,7 +51,7 @@ raise_dead_alerts_run(TaskContext *task)
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		QueueSlot *slot = &jobq_queues[i];
-		QueueInfo *queue = task_consume_flag(task, slot, &slot->alert_requested);
+		QueueInfo *queue = task_consume_queue_flag(task, slot, &slot->alert_requested);
 
 		if (queue && queue->alert_dead > 0)
 			raise_alert(task->db, queue, slot->alert_dead_count);

@@ -56,7 +56,7 @@ publish_executor_limits(TaskContext *task)
 		QueueSlot *slot = &jobq_queues[q];
 		uint32 limit = 0;
 
-		if (!task_owns_slot(task, slot))
+		if (!task_owns_queue_slot(task, slot))
 			continue;
 		for (int i = 0; i < n; i++)
 			if (ids[i] == slot->queue_id)
@@ -73,7 +73,7 @@ read_handlers_run(TaskContext *task)
 	publish_executor_limits(task);
 	task_commit_xact(task);
 	for (int q = 0; q < jobq_max_queues; q++)
-		if (task_owns_slot(task, &jobq_queues[q]) && jobq_queues[q].counts[COUNT_READY] > 0)
+		if (task_owns_queue_slot(task, &jobq_queues[q]) && jobq_queues[q].counts[COUNT_READY] > 0)
 			executor_slot_wake(task->db, &jobq_queues[q], PG_INT32_MAX);
 	shmem_wake_launcher();
 }

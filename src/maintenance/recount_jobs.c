@@ -90,13 +90,13 @@ next_due_time(TaskContext *task)
 	bool needed = !slots_synced;
 
 	for (int i = 0; i < jobq_max_queues && !needed; i++)
-		needed = task_owns_slot(task, &jobq_queues[i]) && !jobq_queues[i].counts_exact;
+		needed = task_owns_queue_slot(task, &jobq_queues[i]) && !jobq_queues[i].counts_exact;
 	return needed ? DT_NOBEGIN : DT_NOEND;
 }
 
 /* Schedule a retry, with a delay proportional to how long we have been waiting. */
 static void
-retry_later(TaskContext *task)
+schedule_recount_retry(TaskContext *task)
 {
 	TimestampTz now = clock_now();
 
@@ -186,7 +186,7 @@ collect_queues_to_count(TaskContext *task, bool all, QueueRecount **counts)
 		QueueSlot *slot = &jobq_queues[i];
 		QueueInfo *queue;
 
-		if (!task_owns_slot(task, slot) || (slot->counts_exact && !all))
+		if (!task_owns_queue_slot(task, slot) || (slot->counts_exact && !all))
 			continue;
 		memset(&(*counts)[n], 0, sizeof(QueueRecount));
 		(*counts)[n].slot = slot;
@@ -225,7 +225,7 @@ read_gauge_row(QueueRecount *counts, int n, uint64 row)
 
 /* Count the given queues' jobs as of the snapshot. As a side effect, sorts counts[] by queue ID. */
 static void
-count_rows(Snapshot snapshot, QueueRecount *counts, int n)
+count_queue_jobs(Snapshot snapshot, QueueRecount *counts, int n)
 {
 	static SPIPlanPtr plan = NULL;
 	Oid types[1] = {INT4ARRAYOID};
@@ -275,7 +275,7 @@ install_counts(TaskContext *task, QueueRecount *counts, int n)
 		QueueSlot *slot = counts[i].slot;
 
 		SpinLockAcquire(&slot->mutex);
-		if (task_owns_slot(task, slot) && slot->queue_id == counts[i].queue_id)
+		if (task_owns_queue_slot(task, slot) && slot->queue_id == counts[i].queue_id)
 		{
 			for (int g = 0; g < NUM_GAUGES; g++)
 				slot->counts[g] = counts[i].gauges[g] + slot->recount_deltas[g];
@@ -354,7 +354,7 @@ recount_queues(TaskContext *task, bool all)
 	snapshot = publish_snapshot(task->db);
 	if (snapshot == NULL)
 		return false;
-	count_rows(snapshot, counts, n);
+	count_queue_jobs(snapshot, counts, n);
 	UnregisterSnapshot(snapshot);
 	install_counts(task, counts, n);
 	return true;
@@ -380,7 +380,7 @@ recount_jobs_run(TaskContext *task)
 	if (done)
 		waiting_since = DT_NOEND;
 	else
-		retry_later(task);
+		schedule_recount_retry(task);
 	/* COMMIT PREPARED doesn't notify us of new tickets, finished jobs or handler changes. */
 	if (prepared)
 	{

@@ -37,9 +37,9 @@
 #define MAX_LOCK_TIMEOUT_MS 400
 
 static int64 backoff_usecs = 0; /* current backoff */
-/* Lock timeout for the next resolve_one_blocking() call. */
+/* Lock timeout for the next resolve_random_row_with_wait() call. */
 static int lock_timeout_ms = MIN_LOCK_TIMEOUT_MS;
-/* The last time that resolve_one_blocking() hit its lock timeout. */
+/* The last time that resolve_random_row_with_wait() hit its lock timeout. */
 static TimestampTz last_timeout_at = 0;
 
 /*
@@ -89,7 +89,7 @@ consume_unresolved_rows(int limit, int offset)
 
 /* Resolve one of the n oldest rows, chosen at random, waiting for locks if necessary. */
 static void
-resolve_one_blocking(TaskContext *task, int n)
+resolve_random_row_with_wait(TaskContext *task, int n)
 {
 	if (!task_begin_xact(task))
 		return;
@@ -143,7 +143,7 @@ resolve_dependents_run(TaskContext *task)
 		backoff_usecs = Min(Max(backoff_usecs * 2, MIN_BACKOFF_USECS), MAX_BACKOFF_USECS);
 	task->min_delay_usecs = backoff_usecs;
 	if (TimestampDifferenceExceeds(last_timeout_at, GetCurrentTimestamp(), 10 * lock_timeout_ms))
-		resolve_one_blocking(task, commit->ndeferred);
+		resolve_random_row_with_wait(task, commit->ndeferred);
 }
 
 const SchedulerTask resolve_dependents = {.name = "resolve dependents",

@@ -20,12 +20,12 @@
 
 /* Do this rate limit's rows need rewriting? at_shutdown means that no more jobs will start. */
 static bool
-needs_saving(TaskContext *task, QueueSlot *slot, RateKind kind, bool at_shutdown)
+rate_needs_saving(TaskContext *task, QueueSlot *slot, RateKind kind, bool at_shutdown)
 {
 	const RateUsage *usage = &slot->rates[kind];
 
 	return (usage->has_new_rows || (at_shutdown && usage->persisted.used_until != 0)) &&
-		   task_owns_slot(task, slot);
+		   task_owns_queue_slot(task, slot);
 }
 
 static void
@@ -39,7 +39,7 @@ save_changed_rates(TaskContext *task, bool at_shutdown)
 		RateKind kind = i % NUM_RATES;
 		QueueInfo *queue;
 
-		if (!needs_saving(task, slot, kind, at_shutdown))
+		if (!rate_needs_saving(task, slot, kind, at_shutdown))
 			continue;
 		LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 		slot->rates[kind].has_new_rows = false;
@@ -66,7 +66,7 @@ save_rates_at_shutdown(TaskContext *task)
 {
 	for (int i = 0; i < jobq_max_queues * NUM_RATES; i++)
 	{
-		if (needs_saving(task, &jobq_queues[i / NUM_RATES], i % NUM_RATES, true))
+		if (rate_needs_saving(task, &jobq_queues[i / NUM_RATES], i % NUM_RATES, true))
 		{
 			task_prepare(task, TASK_SAVE_RATES, save_rates.name, false);
 			save_changed_rates(task, true);

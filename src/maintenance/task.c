@@ -38,7 +38,7 @@ typedef struct SkippedItem
 	int64 backoff_usecs; /* length of the current skip period */
 } SkippedItem;
 
-/* A queue flag that task_consume_flag() cleared, and that must be restored on error. */
+/* A queue flag that task_consume_queue_flag() cleared, and that must be restored on error. */
 typedef struct ConsumedFlag
 {
 	QueueSlot *slot;
@@ -106,7 +106,7 @@ task_restore_requests(TaskContext *task)
 		ConsumedFlag *consumed = lfirst(lc);
 
 		SpinLockAcquire(&consumed->slot->mutex);
-		if (task_owns_slot(task, consumed->slot))
+		if (task_owns_queue_slot(task, consumed->slot))
 			*consumed->flag = true;
 		SpinLockRelease(&consumed->slot->mutex);
 	}
@@ -175,7 +175,7 @@ task_commit_xact(TaskContext *task)
 
 /* Does this queue slot belong to our database and our installation of the extension? */
 bool
-task_owns_slot(TaskContext *task, QueueSlot *slot)
+task_owns_queue_slot(TaskContext *task, QueueSlot *slot)
 {
 	return slot->db_oid == MyDatabaseId && slot->ext_oid == task->ext_oid;
 }
@@ -185,14 +185,14 @@ task_owns_slot(TaskContext *task, QueueSlot *slot)
  * flag is restored if the run fails.
  */
 QueueInfo *
-task_consume_flag(TaskContext *task, QueueSlot *slot, bool *flag)
+task_consume_queue_flag(TaskContext *task, QueueSlot *slot, bool *flag)
 {
 	MemoryContext old;
 	ConsumedFlag *consumed;
 	int32 queue_id;
 	bool was_set;
 
-	if (!*flag || !task_owns_slot(task, slot))
+	if (!*flag || !task_owns_queue_slot(task, slot))
 		return NULL;
 	old = MemoryContextSwitchTo(task->run_context);
 	consumed = palloc(sizeof(ConsumedFlag));
@@ -298,7 +298,7 @@ task_skip_item(bool lock_timed_out)
 
 /* Make all skipped items eligible for an immediate retry. */
 void
-task_retry_skipped(void)
+task_retry_skipped_items(void)
 {
 	HASH_SEQ_STATUS seq;
 	SkippedItem *item;

@@ -82,9 +82,9 @@ extern int64 task_current_item(void);
 extern int task_batch_size(int default_size);
 extern bool task_skip_item(bool lock_timed_out);
 extern bool task_should_skip_item(int64 id, TimestampTz *until);
-extern void task_retry_skipped(void);
-extern bool task_owns_slot(TaskContext *task, QueueSlot *slot);
-extern QueueInfo *task_consume_flag(TaskContext *task, QueueSlot *slot, bool *flag);
+extern void task_retry_skipped_items(void);
+extern bool task_owns_queue_slot(TaskContext *task, QueueSlot *slot);
+extern QueueInfo *task_consume_queue_flag(TaskContext *task, QueueSlot *slot, bool *flag);
 
 /* save_rates.c */
 extern void save_rates_at_shutdown(TaskContext *task);

@@ -424,7 +424,7 @@ trim_dead_letters(void)
 		spi_end(&scope);
 		queue = queue_by_id(queues[i].queue_id);
 		if (queue && deleted > 0)
-			xact_add_count(queue, COUNT_DEAD, -(int64) deleted);
+			xact_add_to_counter(queue, COUNT_DEAD, -(int64) deleted);
 		/* Rows that are locked or not yet old enough will be handled by a later pass. */
 		more = deleted == MAX_ROWS_PER_DELETE;
 		request_pass_at(now);

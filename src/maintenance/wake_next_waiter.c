@@ -28,12 +28,12 @@ wake_next_waiter_run(TaskContext *task)
 		if (queue_waiters_count(&slot->waiters) == 0)
 			continue;
 		SpinLockAcquire(&slot->mutex);
-		has_jobs =
-			task_owns_slot(task, slot) && (slot->counts[COUNT_READY] > 0 || !slot->counts_exact);
+		has_jobs = task_owns_queue_slot(task, slot) &&
+				   (slot->counts[COUNT_READY] > 0 || !slot->counts_exact);
 		SpinLockRelease(&slot->mutex);
 		for (int choice = 0; has_jobs && choice < NUM_GROUP_FILTERS; choice++)
 			queue_waiters_wake(&slot->waiters, choice, 1);
-		if (!has_jobs && task_owns_slot(task, slot))
+		if (!has_jobs && task_owns_queue_slot(task, slot))
 			queue_waiters_finish_handover(&slot->waiters);
 	}
 }

@@ -43,7 +43,7 @@ typedef struct ScheduleOwner
 } ScheduleOwner;
 
 static bool
-check_owner(void *arg)
+check_schedule_owner(void *arg)
 {
 	const ScheduleOwner *owner = arg;
 
@@ -51,7 +51,10 @@ check_owner(void *arg)
 	return true;
 }
 
-/* Report up to "limit" schedules whose owner failed check_owner(). Returns the number found. */
+/*
+ * Report up to "limit" schedules whose owner failed check_schedule_owner(). Returns the number
+ * found.
+ */
 static int
 report_unusable_schedules(ReasonList *list, const ScheduleOwner *owner, const ErrorData *error,
 						  int limit)
@@ -104,7 +107,10 @@ explain_invalid_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 	ScheduleOwner *owners;
 	bool isnull;
 
-	/* Copy all rows first, because check_owner() may run queries that replace the SPI result. */
+	/*
+	 * Copy all rows first, because check_schedule_owner() may run queries that replace the SPI
+	 * result.
+	 */
 	MemoryContextSwitchTo(context);
 	owners = palloc((n + 1) * sizeof(ScheduleOwner));
 	for (uint64 i = 0; i < n; i++)
@@ -117,7 +123,7 @@ explain_invalid_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 		CHECK_FOR_INTERRUPTS();
 		if (list->count >= limit && owners[i].queue_id == last_queue_id)
 			continue;
-		error = subtransaction_try(check_owner, &owners[i]);
+		error = subtransaction_try(check_schedule_owner, &owners[i]);
 		if (error &&
 			report_unusable_schedules(list, &owners[i], error, Max(limit - list->count, 1)) > 0)
 			last_queue_id = owners[i].queue_id;
@@ -136,7 +142,7 @@ schedule_already_reported(const ReasonList *list, int first, const char *name)
 
 /* Report a scheduled job that failed permanently or expired. error may be NULL. */
 static void
-explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char *error)
+explain_failed_schedule_run(ReasonList *list, uint64 row, const char *schedule, const char *error)
 {
 	int64 job_id = spi_int64(row, COLUMN_JOB);
 	bool is_dead = strcmp(spi_text(row, COLUMN_KIND), "dead") == 0;
@@ -178,7 +184,7 @@ explain_schedule_problem(ReasonList *list, uint64 row, const char *name)
 	const char *fix = NULL;
 
 	if (spi_int64(row, COLUMN_JOB) != 0)
-		explain_dead_run(list, row, name, line);
+		explain_failed_schedule_run(list, row, name, line);
 	else if (strcmp(kind, "paused") == 0)
 	{
 		reason_add(list, "paused_schedule",

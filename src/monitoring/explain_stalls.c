@@ -313,7 +313,7 @@ add_fix_warnings(StallReport *stalls)
 }
 
 /* The jobs in one queue that one transaction has kept locked for too long. */
-typedef struct LockedJobs
+typedef struct JobsLockedByXact
 {
 	TransactionId xid; /* top-level transaction */
 	QueueInfo *queue;
@@ -325,14 +325,14 @@ typedef struct LockedJobs
 
 	/* For each job already counted under another stall, that stall's index in StallReport.list. */
 	List *stall_indexes;
-} LockedJobs;
+} JobsLockedByXact;
 
 /* Count a locked job in the *locks entry for xid, creating it if needed. Returns the entry. */
-static LockedJobs *
+static JobsLockedByXact *
 count_locked_job(List **locks, TransactionId xid, QueueInfo *queue, const Lease *lease,
 				 int position)
 {
-	LockedJobs *locked;
+	JobsLockedByXact *locked;
 	ListCell *lc;
 
 	xid = SubTransGetTopmostTransaction(xid);
@@ -345,14 +345,14 @@ count_locked_job(List **locks, TransactionId xid, QueueInfo *queue, const Lease 
 			return locked;
 		}
 	}
-	locked = palloc(sizeof(LockedJobs));
-	*locked = (LockedJobs){.xid = xid,
-						   .queue = queue,
-						   .worker = lease->worker ? text_to_cstring(lease->worker) : NULL,
-						   .first_job_id = lease->job_ids[position],
-						   .claimed_at = lease->started,
-						   .njobs = 1,
-						   .abandoned = true};
+	locked = palloc(sizeof(JobsLockedByXact));
+	*locked = (JobsLockedByXact){.xid = xid,
+								 .queue = queue,
+								 .worker = lease->worker ? text_to_cstring(lease->worker) : NULL,
+								 .first_job_id = lease->job_ids[position],
+								 .claimed_at = lease->started,
+								 .njobs = 1,
+								 .abandoned = true};
 	*locks = lappend(*locks, locked);
 	return locked;
 }
@@ -385,7 +385,7 @@ check_lease_locks(StallReport *stalls, List **locks, QueueInfo *queue, const Lea
 			continue;
 		if (overdue || silent)
 		{
-			LockedJobs *locked = count_locked_job(locks, xid, queue, lease, i);
+			JobsLockedByXact *locked = count_locked_job(locks, xid, queue, lease, i);
 
 			locked->abandoned &= overdue || stall->fix_warning == NULL;
 			if (counted)
@@ -397,7 +397,7 @@ check_lease_locks(StallReport *stalls, List **locks, QueueInfo *queue, const Lea
 }
 
 /*
- * Find overdue jobs that are locked by open transactions, and return a list of LockedJobs.
+ * Find overdue jobs that are locked by open transactions, and return a list of JobsLockedByXact.
  *
  * We scan with a dirty snapshot in order to see leases whose dequeue hasn't committed. A worker may
  * legitimately run a job in its dequeue transaction, without heartbeats, so those leases count only
@@ -448,7 +448,7 @@ collect_locked_jobs(StallReport *stalls)
 
 /* Report a transaction's locked jobs, and subtract them from any stalls that also counted them. */
 static void
-report_locked_jobs(StallReport *stalls, const LockedJobs *locked)
+report_locked_jobs(StallReport *stalls, const JobsLockedByXact *locked)
 {
 	Reason problem = {
 		.kind = "locked_jobs",

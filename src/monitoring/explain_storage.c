@@ -110,7 +110,7 @@ explain_overdue_history(ReasonList *list)
  * is inactive or far behind.
  */
 static void
-explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
+explain_dead_tuples(ReasonList *list, Oid table, int64 min_wait)
 {
 	static SpiStatement query = {
 		.sql = "SELECT $1::regclass::text, cause FROM ("
@@ -198,6 +198,6 @@ explain_storage(ReasonList *list, DbSlot *db, int64 min_wait)
 	explain_corruption(list, db);
 	explain_overdue_history(list);
 	for (JobqTable table = 0; table < TABLE_HISTORY; table++)
-		explain_dead_rows(list, installation_table_oid(table), min_wait);
+		explain_dead_tuples(list, installation_table_oid(table), min_wait);
 	explain_indexes(list);
 }

@@ -358,7 +358,7 @@ emit_node_row(ReturnSetInfo *rsinfo, const JobGraph *graph, const GraphNode *nod
 	{
 		int64 id = ((RelatedJob *) lfirst(cell))->id;
 
-		accumArrayResult(store_is_member(snapshot, job->id, id) ? members : dependencies,
+		accumArrayResult(store_job_is_batch_member(snapshot, job->id, id) ? members : dependencies,
 						 Int64GetDatum(id), false, INT8OID, CurrentMemoryContext);
 	}
 	values[GRAPH_DEPENDENCIES] = makeArrayResult(dependencies, CurrentMemoryContext);

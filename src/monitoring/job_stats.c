@@ -306,8 +306,8 @@ collect_samples(JobStatsState *state)
 	store_close(dead);
 	sample_live_job_failures(state);
 	state->history_sampled =
-		!store_recent_foreach(GetActiveSnapshot(), state->queue_id, state->period_start,
-							  state->max_pages, sample_history_row, state);
+		!store_recent_foreach_job(GetActiveSnapshot(), state->queue_id, state->period_start,
+								  state->max_pages, sample_history_row, state);
 }
 
 /* Compare two samples by queue and grouping key. Equal samples belong to the same result row. */

@@ -96,7 +96,7 @@ compare_reports(const void *x, const void *y)
 }
 
 static void
-read_reports(SortedWorkerReports *reports, DbSlot *db)
+read_sorted_worker_reports(SortedWorkerReports *reports, DbSlot *db)
 {
 	WorkerReport *all = worker_reports_read(db, &reports->nreports);
 
@@ -108,7 +108,7 @@ read_reports(SortedWorkerReports *reports, DbSlot *db)
 
 /* Find the latest report that matches a lease's worker and queue, or NULL if there is none. */
 static const WorkerReport *
-find_report(const SortedWorkerReports *reports, const Lease *lease)
+find_worker_report(const SortedWorkerReports *reports, const Lease *lease)
 {
 	const char *name = text_to_cstring(lease->worker);
 	int low = 0;
@@ -137,7 +137,7 @@ static bool
 has_stopped_reporting(const SortedWorkerReports *reports, const Lease *lease, TimestampTz now,
 					  TimestampTz *heartbeat)
 {
-	const WorkerReport *report = lease->worker ? find_report(reports, lease) : NULL;
+	const WorkerReport *report = lease->worker ? find_worker_report(reports, lease) : NULL;
 	TimestampTz last = TIMESTAMP_IS_NOEND(*heartbeat) ? lease->started : *heartbeat;
 
 	if (report == NULL || lease->started - report->last_heartbeat_at >= REPORT_RETENTION_USECS ||
@@ -172,7 +172,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	if (rsinfo->setDesc->natts != NUM_LEASE_COLUMNS)
 		elog(ERROR, "lease_counts() must return %d columns", NUM_LEASE_COLUMNS);
 	if (silent_only)
-		read_reports(&reports, db);
+		read_sorted_worker_reports(&reports, db);
 	lease = store_open_read(TABLE_LEASE);
 	job = store_open_read(TABLE_JOB);
 	lease_slot = store_create_slot(lease);

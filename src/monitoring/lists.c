@@ -68,7 +68,7 @@ typedef struct ListQuery
  * table locks before the result is read.
  */
 static void
-copy_row(ReturnSetInfo *rsinfo, uint64 row)
+emit_spi_row(ReturnSetInfo *rsinfo, uint64 row)
 {
 	tuplestore_puttuple(rsinfo->setResult,
 						toast_flatten_tuple(SPI_tuptable->vals[row], SPI_tuptable->tupdesc));
@@ -78,7 +78,7 @@ copy_row(ReturnSetInfo *rsinfo, uint64 row)
 static ListQuery
 begin_list_query(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement)
 {
-	ListQuery query = {(ReturnSetInfo *) fcinfo->resultinfo, statement, .add_row = copy_row};
+	ListQuery query = {(ReturnSetInfo *) fcinfo->resultinfo, statement, .add_row = emit_spi_row};
 
 	(void) check_call_allowed(function_name, CALL_READS);
 	result_set_init(fcinfo);

@@ -556,6 +556,6 @@ jobq_metric_values(PG_FUNCTION_ARGS)
 	result_set_init(fcinfo);
 	if (out.rsinfo->setDesc->natts != NUM_METRIC_COLUMNS)
 		elog(ERROR, "metric_values() must return %d columns", NUM_METRIC_COLUMNS);
-	emit_all_metrics(&out, db, privileges_may_call("metrics", GetUserId()));
+	emit_all_metrics(&out, db, privileges_may_call_function("metrics", GetUserId()));
 	return (Datum) 0;
 }

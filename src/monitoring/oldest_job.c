@@ -82,7 +82,7 @@ group_is_rate_limited(OldestJobSearch *search, const text *key)
  * fields need to be valid.
  */
 static void
-consider_job(OldestJobSearch *search, Ticket *ticket)
+update_oldest_job(OldestJobSearch *search, Ticket *ticket)
 {
 	QueueStats *stats = search->stats;
 	text *group_key;
@@ -104,7 +104,7 @@ consider_job(OldestJobSearch *search, Ticket *ticket)
  * from a lease, so keep scanning until we reach one that has never left the backlog.
  */
 static void
-consider_backlog(OldestJobSearch *search, int64 group_id, int64 from_group_seq)
+find_oldest_in_backlog(OldestJobSearch *search, int64 group_id, int64 from_group_seq)
 {
 	StoreScan scan;
 
@@ -116,8 +116,8 @@ consider_backlog(OldestJobSearch *search, int64 group_id, int64 from_group_seq)
 		store_backlog_read(scan.slot, &row);
 		if (row.not_before != 0)
 			break;
-		consider_job(search,
-					 &(Ticket){.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
+		update_oldest_job(
+			search, &(Ticket){.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
 		if (row.since == 0)
 		{
 			int64 shard_bits = group_id - group_id % GROUP_SEQ_ID_RANGE;
@@ -135,7 +135,7 @@ consider_backlog(OldestJobSearch *search, int64 group_id, int64 from_group_seq)
  * group has a ticket, its next job is waiting only for a worker or for the group's rate limit.
  */
 static void
-consider_group(OldestJobSearch *search, int64 group_id)
+find_oldest_in_group(OldestJobSearch *search, int64 group_id)
 {
 	GroupUseRow use;
 	Ticket ticket;
@@ -147,12 +147,12 @@ consider_group(OldestJobSearch *search, int64 group_id)
 	if (!queue_is_parallel(search->stats->queue) ||
 		!store_group_use_find(search->usage_table, search->snapshot, group_id, &use))
 	{
-		consider_backlog(search, group_id, PG_INT64_MIN);
+		find_oldest_in_backlog(search, group_id, PG_INT64_MIN);
 		return;
 	}
 	search->waiting_on_group = use.parked;
 	for (int i = 0; i < use.heads.nheads; i++)
-		consider_backlog(search, group_id, use.heads.seqs[i]);
+		find_oldest_in_backlog(search, group_id, use.heads.seqs[i]);
 }
 
 /*
@@ -214,7 +214,7 @@ search_groups(OldestJobSearch *search)
 			continue;
 		n++;
 		if (!group_is_on_hold(search, id, slot_text(scan.slot, Anum_job_group_group_key)))
-			consider_group(search, id);
+			find_oldest_in_group(search, id);
 	}
 	store_scan_end(&scan);
 }
@@ -244,9 +244,9 @@ search_range(OldestJobSearch *search, int lane, int priority, int64 lo, int64 hi
 	if (found && start >= 0)
 		stats->cursor_distance = Max(stats->cursor_distance, ticket.seq - start);
 	if (found && ticket.group_id > 0)
-		consider_backlog(search, ticket.group_id, ticket.from_group_seq);
+		find_oldest_in_backlog(search, ticket.group_id, ticket.from_group_seq);
 	else if (found)
-		consider_job(search, &ticket);
+		update_oldest_job(search, &ticket);
 }
 
 /* Examine the first tickets at each priority in a lane. */

@@ -604,7 +604,7 @@ check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 	if (privileges_held(stats->queue, PRIVILEGES_TO_READ))
 	{
 		spi_begin(&scan->scope);
-		attach_failing_job(scan, stats->retrying_job_id);
+		attach_failing_job(scan, stats->repeated_failure_job_id);
 		spi_end(&scan->scope);
 	}
 }
@@ -711,8 +711,8 @@ check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 		(void) spi_run(&excluded_query, &reported_ids, NULL);
 		MemoryContextSwitchTo(scan->scope.caller_context);
 		dead_scan.excluded_ids = get_id_array_column(0, 1, &dead_scan.nexcluded);
-		dead_scan.max_recent = Max(10, Min(100, 1000 / nqueues));
-		dead_scan.max_per_kind = Max(50, Min(5000, 20000 / nqueues));
+		dead_scan.max_recent_jobs = Max(10, Min(100, 1000 / nqueues));
+		dead_scan.max_jobs_per_error_kind = Max(50, Min(5000, 20000 / nqueues));
 	}
 	for (int i = 0; i < scan->nqueues && nqueues > 0; i++)
 	{

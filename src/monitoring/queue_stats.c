@@ -54,7 +54,7 @@ queue_stats_from_shmem(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 		stats->next_due = slot->next_due_at;
 		stats->dead_alert_raised = slot->alert_active;
 		stats->last_repeated_failure = slot->repeated_failure_at;
-		stats->retrying_job_id = slot->retrying_job_id;
+		stats->repeated_failure_job_id = slot->repeated_failure_job_id;
 	}
 	SpinLockRelease(&slot->mutex);
 	stats->nclaims = pg_atomic_read_u64(&slot->nclaims);

@@ -20,7 +20,7 @@ typedef struct QueueStats
 
 	/* The last time that a job failed on attempt 3 or later, or 0 if none has. */
 	TimestampTz last_repeated_failure;
-	int64 retrying_job_id; /* the job that failed at that time */
+	int64 repeated_failure_job_id; /* the job that failed at that time */
 	LatencyHistogram histograms[NUM_LATENCY_KINDS];
 	int64 nclaims;
 	int64 claim_buffers;

@@ -54,7 +54,7 @@ compare_ids(const void *a, const void *b)
 
 /* Return true if a dead job matches the dead_letter_open index predicate and isn't excluded. */
 static bool
-needs_attention(const DeadJobScan *search, TupleTableSlot *row)
+dead_job_needs_attention(const DeadJobScan *search, TupleTableSlot *row)
 {
 	int64 id = DatumGetInt64(slot_value(row, Anum_dead_letter_id));
 
@@ -88,7 +88,7 @@ find_or_add_summary(const DeadJobScan *search, List **kinds, TupleTableSlot *row
 	}
 	summary = palloc(sizeof(ErrorSummary));
 	*summary =
-		(ErrorSummary){.error_kind = kind, .ids = palloc(search->max_recent * sizeof(int64))};
+		(ErrorSummary){.error_kind = kind, .ids = palloc(search->max_recent_jobs * sizeof(int64))};
 	*kinds = lappend(*kinds, summary);
 	return summary;
 }
@@ -96,7 +96,7 @@ find_or_add_summary(const DeadJobScan *search, List **kinds, TupleTableSlot *row
 static void
 summary_add_id(const DeadJobScan *search, ErrorSummary *summary, int64 id)
 {
-	if (summary->nids < search->max_recent)
+	if (summary->nids < search->max_recent_jobs)
 		summary->ids[summary->nids++] = id;
 	else
 		summary->ids_truncated = true;
@@ -119,7 +119,7 @@ summary_add_job(const DeadJobScan *search, ErrorSummary *summary, TupleTableSlot
 	summary->first_failed_at = get_failure_time(row);
 }
 
-/* Add a queue's max_recent newest dead jobs to *kinds. Returns true if there are no more. */
+/* Add a queue's max_recent_jobs newest dead jobs to *kinds. Returns true if there are no more. */
 static bool
 count_recent_dead_jobs(const DeadJobScan *search, int32 queue_id, List **kinds)
 {
@@ -127,11 +127,11 @@ count_recent_dead_jobs(const DeadJobScan *search, int32 queue_id, List **kinds)
 	int n = 0;
 
 	begin_scan(&scan, search, queue_id);
-	while (n <= search->max_recent && store_scan_prev(&scan))
-		if (needs_attention(search, scan.slot) && n++ < search->max_recent)
+	while (n <= search->max_recent_jobs && store_scan_prev(&scan))
+		if (dead_job_needs_attention(search, scan.slot) && n++ < search->max_recent_jobs)
 			summary_add_job(search, find_or_add_summary(search, kinds, scan.slot), scan.slot);
 	store_scan_end(&scan);
-	return n <= search->max_recent;
+	return n <= search->max_recent_jobs;
 }
 
 /*
@@ -153,11 +153,11 @@ count_error_kind(const DeadJobScan *search, int32 queue_id, ErrorSummary *summar
 	summary->njobs = summary->nids = 0;
 	summary->ids_truncated = false;
 	store_scan_begin(&scan, search->dead_table, INDEX_DEAD_LETTER_ERROR, search->snapshot, keys, 3);
-	while (store_scan_prev(&scan) && rows++ < search->max_per_kind)
-		if (needs_attention(search, scan.slot))
+	while (store_scan_prev(&scan) && rows++ < search->max_jobs_per_error_kind)
+		if (dead_job_needs_attention(search, scan.slot))
 			summary_add_job(search, summary, scan.slot);
 	store_scan_end(&scan);
-	summary->capped = rows > search->max_per_kind;
+	summary->capped = rows > search->max_jobs_per_error_kind;
 	if (summary->capped)
 	{
 		summary->ids_truncated = true;
@@ -165,7 +165,7 @@ count_error_kind(const DeadJobScan *search, int32 queue_id, ErrorSummary *summar
 		store_scan_begin(&scan, search->dead_table, INDEX_DEAD_LETTER_ERROR, search->snapshot, keys,
 						 2);
 		for (int i = 0; i < rows && summary->first_failed_at == 0 && store_scan_next(&scan); i++)
-			if (needs_attention(search, scan.slot))
+			if (dead_job_needs_attention(search, scan.slot))
 				summary->first_failed_at = get_failure_time(scan.slot);
 		store_scan_end(&scan);
 	}
@@ -200,9 +200,9 @@ next_error_kind(const DeadJobScan *search, int32 queue_id, List **kinds, const E
  * ran out of budget before finding them all.
  */
 static bool
-count_by_kind(const DeadJobScan *search, int32 queue_id, List **kinds)
+count_dead_jobs_by_error_kind(const DeadJobScan *search, int32 queue_id, List **kinds)
 {
-	int budget = MAX_ERROR_SUMMARIES * search->max_per_kind;
+	int budget = MAX_ERROR_SUMMARIES * search->max_jobs_per_error_kind;
 	ErrorSummary *summary;
 	ListCell *lc;
 
@@ -265,7 +265,7 @@ recent_dead_jobs_summarize(const DeadJobScan *search, int32 queue_id,
 	if (!complete)
 	{
 		list_sort(kinds, compare_summaries);
-		complete = count_by_kind(search, queue_id, &kinds);
+		complete = count_dead_jobs_by_error_kind(search, queue_id, &kinds);
 	}
 	list_sort(kinds, compare_summaries);
 	memset(summaries, 0, MAX_ERROR_SUMMARIES * sizeof(ErrorSummary));

@@ -14,9 +14,9 @@ typedef struct DeadJobScan
 {
 	StoreTable *dead_table;
 	Snapshot snapshot;
-	int max_recent;            /* number of recent dead jobs to read in the first pass */
-	int max_per_kind;          /* maximum jobs to count per error kind in the second pass */
-	const int64 *excluded_ids; /* sorted array of job IDs to ignore */
+	int max_recent_jobs;         /* number of recent dead jobs to read in the first pass */
+	int max_jobs_per_error_kind; /* maximum jobs to count per error kind in the second pass */
+	const int64 *excluded_ids;   /* sorted array of job IDs to ignore */
 	int nexcluded;
 } DeadJobScan;
 
@@ -26,7 +26,7 @@ typedef struct ErrorSummary
 	bool capped;         /* njobs is only a lower bound */
 	int64 latest_job_id; /* the job that failed most recently */
 	int nids;
-	int64 *ids;                  /* up to max_recent job IDs, excluding outdated jobs */
+	int64 *ids;                  /* up to max_recent_jobs job IDs, excluding outdated jobs */
 	bool ids_truncated;          /* ids may be incomplete */
 	TimestampTz first_failed_at; /* earliest failure, or 0 if unknown */
 	TimestampTz last_failed_at;  /* latest failure */

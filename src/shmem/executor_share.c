@@ -194,7 +194,7 @@ executor_share_maybe_yield(int slot, bool idle)
  * of executors in the same database, breaking ties by role and then by queue.
  */
 static int64
-usage_score(const ExecutorSlot *e)
+preemption_score(const ExecutorSlot *e)
 {
 	int64 n = jobq_max_executors + 1;
 	int64 usage = 0;
@@ -213,7 +213,7 @@ usage_score(const ExecutorSlot *e)
 
 /* Is the executor long overdue to exit? This happens if its handler ignores interrupts. */
 static bool
-is_stuck(const ExecutorSlot *e, TimestampTz now)
+executor_exit_is_overdue(const ExecutorSlot *e, TimestampTz now)
 {
 	return e->exit_requested && e->interrupt_at < now - EXECUTOR_EXIT_TIMEOUT_USECS;
 }
@@ -224,7 +224,7 @@ is_stuck(const ExecutorSlot *e, TimestampTz now)
  * busy for less than jobq.preempt_after.
  */
 static ExecutorSlot *
-find_victim(Oid db_oid, TimestampTz now)
+find_executor_to_preempt(Oid db_oid, TimestampTz now)
 {
 	ExecutorSlot *victim = NULL;
 	int64 max_usage = 0;
@@ -240,12 +240,12 @@ find_victim(Oid db_oid, TimestampTz now)
 		if (!OidIsValid(e->db_oid) ||
 			(e->db_oid != db_oid && !must_yield_slot(e, e->queue_id == 0, db_oid, true)))
 			continue;
-		if (is_stuck(e, now))
+		if (executor_exit_is_overdue(e, now))
 			continue;
 		if (e->queue_id == 0 || now - e->busy_since < jobq_preempt_after * INT64CONST(1000))
 			return NULL;
 		candidates++;
-		usage = usage_score(e);
+		usage = preemption_score(e);
 		if (victim == NULL || usage > max_usage ||
 			(usage == max_usage && e->busy_since > victim->busy_since))
 		{
@@ -299,7 +299,7 @@ executor_share_request_slot(Oid db_oid, ExecutorUrgency urgency)
 	for (int i = 0; i < jobq_max_executors; i++)
 		exit_pending |= jobq_executors[i].exit_requested &&
 						jobq_executors[i].interrupt_at <= interrupt_at &&
-						!is_stuck(&jobq_executors[i], now);
+						!executor_exit_is_overdue(&jobq_executors[i], now);
 	if (!exit_pending && !OidIsValid(jobq_shared->executor_requester_db))
 	{
 		for (int i = 0; i < jobq_max_executors; i++)
@@ -315,7 +315,7 @@ executor_share_request_slot(Oid db_oid, ExecutorUrgency urgency)
 		}
 	}
 	if (!exit_pending && urgency == URGENCY_STARVED && jobq_preempt_after > 0)
-		victim = find_victim(db_oid, now);
+		victim = find_executor_to_preempt(db_oid, now);
 	if (victim)
 	{
 		preempt_executor(victim, now, interrupt_at);

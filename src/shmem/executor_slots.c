@@ -287,8 +287,8 @@ executor_slot_release_handler(int slot)
 
 /*
  * Advertise the job that this executor is about to run, making it the target of
- * executor_slot_cancel(). To avoid missing a concurrent cancel(), call this before checking whether
- * the job is already cancelled.
+ * executor_slot_cancel_job(). To avoid missing a concurrent cancel(), call this before checking
+ * whether the job is already cancelled.
  */
 void
 executor_slot_begin_job(int slot, int64 job_id)
@@ -308,7 +308,7 @@ executor_slot_begin_job(int slot, int64 job_id)
  * fail.
  */
 void
-executor_slot_cancel(Oid db_oid, int64 job_id)
+executor_slot_cancel_job(Oid db_oid, int64 job_id)
 {
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	for (int i = 0; i < jobq_max_executors; i++)
@@ -317,7 +317,7 @@ executor_slot_cancel(Oid db_oid, int64 job_id)
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
-/* Like executor_slot_cancel(), but for all of a queue's jobs except the one we are running. */
+/* Like executor_slot_cancel_job(), but for all of a queue's jobs except the one we are running. */
 void
 executor_slot_cancel_queue(Oid db_oid, int32 queue_id)
 {

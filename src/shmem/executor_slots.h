@@ -40,7 +40,7 @@ extern struct varlena *executor_slot_get_progress(int64 job_id, int64 token);
 extern bool executor_slot_am_executor(void);
 extern int executor_slot_pid(int slot);
 extern int executor_slot_count_for_queue(Oid db_oid, int32 queue_id);
-extern void executor_slot_cancel(Oid db_oid, int64 job_id);
+extern void executor_slot_cancel_job(Oid db_oid, int64 job_id);
 extern void executor_slot_cancel_queue(Oid db_oid, int32 queue_id);
 extern bool executor_slot_key_is_live(int64 key);
 extern bool executor_slot_flag_demand(DbSlot *db);
@@ -70,7 +70,7 @@ executor_slot_request_exit(ExecutorSlot *e, TimestampTz interrupt_at)
 
 	if (!e->exit_requested || interrupt_at < e->interrupt_at)
 		e->interrupt_at = interrupt_at;
-	pg_write_barrier(); /* must_interrupt() reads both fields without the lock */
+	pg_write_barrier(); /* shutdown_grace_expired() reads both fields without the lock */
 	e->exit_requested = true;
 }
 

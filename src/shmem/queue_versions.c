@@ -32,7 +32,8 @@ find_version(QueueVersionHistory *versions, const char *name)
  * qualify, because both versions keep reporting.
  */
 static bool
-was_replaced(const QueueVersionHistory *versions, const QueueVersion *old, TimestampTz started)
+version_was_replaced(const QueueVersionHistory *versions, const QueueVersion *old,
+					 TimestampTz started)
 {
 	for (const QueueVersion *newer = old + 1; newer < versions->entries + versions->nentries;
 		 newer++)
@@ -79,7 +80,7 @@ queue_versions_record(QueueSlot *slot, const char *version, TimestampTz now, int
 
 	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
 	entry = find_version(versions, version);
-	if (entry == NULL || was_replaced(versions, entry, started))
+	if (entry == NULL || version_was_replaced(versions, entry, started))
 	{
 		bool is_deploy = versions->nentries > 0 && uptime <= REPORT_WINDOW_USECS &&
 						 now >= versions->entries[0].first_seen + grace;

@@ -20,7 +20,7 @@
  * have nearby IDs, get distinct slots. Two jobs sharing a slot would keep resetting each other's
  * count.
  */
-static inline RollbackSlot *
+static inline RolledBackClaimSlot *
 rollback_slot(Oid db_oid, int64 job_id)
 {
 	return &jobq_shared->rollbacks[((uint64) job_id + murmurhash32(db_oid)) % ROLLBACK_SLOTS];
@@ -33,7 +33,7 @@ rollback_slot(Oid db_oid, int64 job_id)
 void
 shmem_rollback_increment(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 {
-	RollbackSlot *slot = rollback_slot(db_oid, job_id);
+	RolledBackClaimSlot *slot = rollback_slot(db_oid, job_id);
 	bool limit_reached;
 
 	SpinLockAcquire(&jobq_shared->rollback_mutex);
@@ -63,7 +63,7 @@ shmem_rollback_increment(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 void
 shmem_rollback_clear(Oid db_oid, int64 job_id, int max_count)
 {
-	RollbackSlot *slot = rollback_slot(db_oid, job_id);
+	RolledBackClaimSlot *slot = rollback_slot(db_oid, job_id);
 
 	if (slot->job_id != job_id)
 		return;
@@ -80,7 +80,7 @@ shmem_rollback_clear(Oid db_oid, int64 job_id, int max_count)
 int
 shmem_rollback_count(Oid db_oid, int64 job_id)
 {
-	RollbackSlot *slot = rollback_slot(db_oid, job_id);
+	RolledBackClaimSlot *slot = rollback_slot(db_oid, job_id);
 	int count = 0;
 
 	if (pg_atomic_read_u32(&jobq_shared->nrollbacks) == 0 || slot->job_id != job_id)
@@ -103,7 +103,7 @@ shmem_rollback_next(Oid db_oid, int min_count, int *position, int32 *queue_id)
 
 	while (*position < ROLLBACK_SLOTS && job_id == 0)
 	{
-		RollbackSlot *slot = &jobq_shared->rollbacks[(*position)++];
+		RolledBackClaimSlot *slot = &jobq_shared->rollbacks[(*position)++];
 
 		/* An unlocked check is OK, since a job that reaches the limit later triggers a new scan. */
 		if (slot->job_id == 0)

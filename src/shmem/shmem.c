@@ -57,7 +57,7 @@ static shmem_startup_hook_type prev_shmem_startup_hook = NULL;
 
 /* Add space for an array to *size. Returns the array's address, or NULL if base is NULL. */
 static void *
-add_array(char *base, Size *size, int n, Size elem_size)
+reserve_shmem_array(char *base, Size *size, int n, Size elem_size)
 {
 	Size offset = *size;
 
@@ -74,19 +74,20 @@ compute_layout(char *base)
 {
 	Size size = 0;
 
-	jobq_shared = add_array(base, &size, 1, sizeof(JobqShared));
-	jobq_dbs = add_array(base, &size, jobq_max_databases, sizeof(DbSlot));
-	jobq_queues = add_array(base, &size, jobq_max_queues, sizeof(QueueSlot));
-	jobq_cursors = add_array(base, &size, jobq_max_cursors, sizeof(ClaimCursor));
-	jobq_event_ring = add_array(base, &size, jobq_event_buffer, sizeof(EventRecord));
-	jobq_session_keys = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint64));
-	jobq_executors = add_array(base, &size, jobq_max_executors, sizeof(ExecutorSlot));
-	jobq_worker_reports = add_array(base, &size, jobq_max_workers, sizeof(WorkerReport));
-	jobq_join_slots = add_array(base, &size, MaxBackends, sizeof(GroupJoinSlot));
-	jobq_join_slot_bitmap = add_array(base, &size, JOIN_BITMAP_WORDS, sizeof(pg_atomic_uint64));
-	jobq_settings_commits = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint32));
-	jobq_running_commits = add_array(base, &size, MaxBackends, sizeof(RunningCommit));
-	jobq_inflight_ids = add_array(base, &size, MaxBackends, sizeof(InflightJobIds));
+	jobq_shared = reserve_shmem_array(base, &size, 1, sizeof(JobqShared));
+	jobq_dbs = reserve_shmem_array(base, &size, jobq_max_databases, sizeof(DbSlot));
+	jobq_queues = reserve_shmem_array(base, &size, jobq_max_queues, sizeof(QueueSlot));
+	jobq_cursors = reserve_shmem_array(base, &size, jobq_max_cursors, sizeof(ClaimCursor));
+	jobq_event_ring = reserve_shmem_array(base, &size, jobq_event_buffer, sizeof(EventRecord));
+	jobq_session_keys = reserve_shmem_array(base, &size, MaxBackends, sizeof(pg_atomic_uint64));
+	jobq_executors = reserve_shmem_array(base, &size, jobq_max_executors, sizeof(ExecutorSlot));
+	jobq_worker_reports = reserve_shmem_array(base, &size, jobq_max_workers, sizeof(WorkerReport));
+	jobq_join_slots = reserve_shmem_array(base, &size, MaxBackends, sizeof(GroupJoinSlot));
+	jobq_join_slot_bitmap =
+		reserve_shmem_array(base, &size, JOIN_BITMAP_WORDS, sizeof(pg_atomic_uint64));
+	jobq_settings_commits = reserve_shmem_array(base, &size, MaxBackends, sizeof(pg_atomic_uint32));
+	jobq_running_commits = reserve_shmem_array(base, &size, MaxBackends, sizeof(RunningCommit));
+	jobq_inflight_ids = reserve_shmem_array(base, &size, MaxBackends, sizeof(InflightJobIds));
 	return size;
 }
 
@@ -149,7 +150,7 @@ init_shared(Size size)
 		SpinLockInit(&jobq_queues[i].mutex);
 		LWLockInitialize(&jobq_queues[i].cursor_lock, tranche);
 		queue_waiters_init(&jobq_queues[i].waiters);
-		pg_atomic_init_u32(&jobq_queues[i].lane_rotation, 0);
+		pg_atomic_init_u32(&jobq_queues[i].lane_rotation_counter, 0);
 		pg_atomic_init_u64(&jobq_queues[i].nclaims, 0);
 		pg_atomic_init_u64(&jobq_queues[i].claim_buffer_reads, 0);
 		pg_atomic_init_u32(&jobq_queues[i].max_executors, 0);
@@ -324,7 +325,7 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	pg_atomic_write_u32(&slot->drop_in_progress, 0);
 	pg_atomic_write_u32(&slot->watch_state, 0);
 	pg_atomic_write_u32(&slot->step_state, 0);
-	pg_atomic_write_u32(&slot->lane_rotation, 0);
+	pg_atomic_write_u32(&slot->lane_rotation_counter, 0);
 	pg_atomic_write_u64(&slot->nclaims, 0);
 	pg_atomic_write_u64(&slot->claim_buffer_reads, 0);
 	pg_atomic_write_u32(&slot->max_executors, 0);
@@ -482,7 +483,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->owner_verified_ext_oid = InvalidOid;
 	db->id_block.next = db->id_block.limit = 0;
 	db->token_block.next = db->token_block.limit = 0;
-	db->last_safe_block = 0;
+	db->last_crash_safe_id_block = 0;
 	db->token_generation = 0;
 	db->scheduler_restart_at = DT_NOEND;
 	db->scheduler_failures = 0;

@@ -192,7 +192,8 @@ typedef struct QueueSlot
 	int32 lane_head[NUM_LANES];         /* cursor with the lowest priority number, or -1 */
 	bool lane_covered[NUM_LANES];       /* every priority that has tickets has a cursor */
 	uint32 lane_inval_count[NUM_LANES]; /* incremented when lane_covered is cleared */
-	pg_atomic_uint32 lane_rotation;     /* claim counter that determines which lane goes first */
+	pg_atomic_uint32
+		lane_rotation_counter; /* claim counter that determines which lane goes first */
 
 	pg_atomic_uint64 nclaims;            /* total number of claims */
 	pg_atomic_uint64 claim_buffer_reads; /* total pages read by claims */
@@ -243,7 +244,7 @@ typedef struct QueueSlot
 	TimestampTz last_claim_at;       /* last dequeue attempt, or 0 if none since startup */
 	TimestampTz rate_limited_until;  /* when the most recent throttling was due to end */
 	TimestampTz repeated_failure_at; /* see xact_record_repeated_failure(); 0 if never */
-	int64 retrying_job_id;           /* job that failed at repeated_failure_at */
+	int64 repeated_failure_job_id;   /* job that failed at repeated_failure_at */
 	bool notify_requested;           /* the scheduler must send a NOTIFY */
 
 	/* Dead jobs not yet reported in the server log, protected by mutex. See log_dead_jobs.c. */
@@ -335,9 +336,9 @@ typedef struct DbSlot
 	/* ID allocation and scheduler state, protected by mutex. */
 	SequenceBlock id_block;
 	SequenceBlock token_block;
-	int64 last_safe_block;  /* highest ID block usable without a WAL flush */
-	int64 token_generation; /* current token generation, or 0 if not yet known */
-	Latch *scheduler_latch; /* NULL if the scheduler isn't running or is exiting */
+	int64 last_crash_safe_id_block; /* highest ID block usable without a WAL flush */
+	int64 token_generation;         /* current token generation, or 0 if not yet known */
+	Latch *scheduler_latch;         /* NULL if the scheduler isn't running or is exiting */
 	int scheduler_pid;
 	bool scheduler_requested;         /* the launcher must start a scheduler */
 	uint32 num_start_requests;        /* wake-up requests made while no scheduler was running */
@@ -403,7 +404,7 @@ typedef struct DbSlot
 	int executor_failures;              /* number of consecutive executor failures */
 	TimestampTz last_daily_trim;        /* private to trim_history.c; 0 after a restart */
 	TimestampTz last_executor_start;    /* private to the launcher */
-	int last_served_queue;              /* queue slot that an executor last claimed jobs from */
+	int last_served_queue_slot;         /* queue slot that an executor last claimed jobs from */
 	Oid owner_verified_ext_oid;         /* for cache/owner_check.c; protected by JobqShared.lock */
 
 	/*
@@ -422,13 +423,13 @@ typedef struct DbSlot
 } DbSlot;
 
 /* A job's count of consecutive rolled-back claims. */
-typedef struct RollbackSlot
+typedef struct RolledBackClaimSlot
 {
 	Oid db_oid;
 	int32 queue_id;
 	int64 job_id; /* 0 if the slot is free */
 	int count;
-} RollbackSlot;
+} RolledBackClaimSlot;
 
 /*
  * Shared state of an executor that is running or about to start. Protected by
@@ -602,7 +603,7 @@ typedef struct JobqShared
 
 	slock_t rollback_mutex;
 	pg_atomic_uint32 nrollbacks; /* slots in use; lets readers skip the lookup if 0 */
-	RollbackSlot rollbacks[ROLLBACK_SLOTS];
+	RolledBackClaimSlot rollbacks[ROLLBACK_SLOTS];
 
 	slock_t completion_mutex[COMPLETION_LOCKS];
 	RecentCompletion recent_completions[COMPLETION_SLOTS];

@@ -183,7 +183,7 @@ store_dead_letter_error(TupleTableSlot *row)
  * out the cause.
  */
 static text *
-truncate_kind(char *kind)
+truncate_error_kind(char *kind)
 {
 	static const char *const markers[] = {"; caused by ", " [...] "};
 	char *cause = kind;
@@ -223,5 +223,5 @@ store_error_kind(const text *error)
 	while (dst > kind && (unsigned char) dst[-1] <= ' ')
 		dst--;
 	*dst = '\0';
-	return truncate_kind(kind);
+	return truncate_error_kind(kind);
 }

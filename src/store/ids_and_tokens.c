@@ -168,7 +168,7 @@ install_block(DbSlot *db, SequenceBlock *block, int64 start, int64 size)
  * must have switched to the table owner.
  */
 static void
-begin_generation(int64 next)
+begin_token_generation(int64 next)
 {
 	Oid oid = installation_sequence_oid(SEQ_TOKEN_GENERATION);
 	int64 last;
@@ -206,14 +206,14 @@ current_generation_as_owner(void)
 		sequence_set(SEQ_TOKEN_BASE, base);
 	}
 	if (base + timeline > last)
-		begin_generation(base + timeline);
+		begin_token_generation(base + timeline);
 	if (saved_system != system)
 		sequence_set(SEQ_TOKEN_SYSTEM, system);
 	return base + timeline;
 }
 
 static int64
-current_generation(void)
+current_token_generation(void)
 {
 	Oid user;
 	int context;
@@ -237,7 +237,7 @@ get_cached_generation(DbSlot *db)
 
 	if (result != 0)
 		return result;
-	result = current_generation();
+	result = current_token_generation();
 	SpinLockAcquire(&db->mutex);
 	/* A concurrent adopt() may have advanced the generation. */
 	db->token_generation = result = Max(db->token_generation, result);
@@ -322,13 +322,13 @@ make_block_crash_safe(DbSlot *db, int64 block)
 	bool safe;
 
 	SpinLockAcquire(&db->mutex);
-	safe = block <= db->last_safe_block;
+	safe = block <= db->last_crash_safe_id_block;
 	SpinLockRelease(&db->mutex);
 	if (safe)
 		return;
 	flush_wal();
 	SpinLockAcquire(&db->mutex);
-	db->last_safe_block = Max(db->last_safe_block, block + MAX_UNFLUSHED_BLOCKS);
+	db->last_crash_safe_id_block = Max(db->last_crash_safe_id_block, block + MAX_UNFLUSHED_BLOCKS);
 	SpinLockRelease(&db->mutex);
 }
 
@@ -542,7 +542,7 @@ void
 token_advance_generation(int64 max_id, int64 max_token, int unseen_generations)
 {
 	DbSlot *db = installation_db_slot();
-	int64 current = current_generation();
+	int64 current = current_token_generation();
 	int64 next = Max(current, max_token >> GENERATION_SHIFT) + unseen_generations + 1;
 
 	Assert(InLocalUserIdChange());

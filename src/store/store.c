@@ -233,7 +233,7 @@ store_copy_to_insert_slot(StoreTable *t, TupleTableSlot *row, int natts)
 
 /* Return the "schedule" header of a dead letter, or NULL. */
 static Jsonb *
-schedule_header(TupleTableSlot *dead)
+get_schedule_header(TupleTableSlot *dead)
 {
 	bool isnull;
 	Datum datum = slot_datum(dead, Anum_dead_letter_headers, &isnull);
@@ -262,7 +262,7 @@ matches_index_predicate(StoreTable *t, int n, TupleTableSlot *slot)
 		return !slot_bool(slot, Anum_dead_letter_outdated) ||
 			   strcmp(text_to_cstring(slot_text(slot, Anum_dead_letter_reason)), "expired") == 0;
 	if (t->table_id == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_SCHEDULE)
-		return schedule_header(slot) != NULL;
+		return get_schedule_header(slot) != NULL;
 	if (t->table_id == TABLE_OUTCOME && n == INDEX_OUTCOME_BAD_RUN)
 	{
 		JobOutcome outcome = store_outcome_decode(slot_value(slot, Anum_outcome_state));
@@ -298,7 +298,8 @@ form_index_values(Relation index, TupleTableSlot *slot, Datum *values, bool *isn
 		{
 			/* The only expression indexes are dead_letter_schedule and dead_letter_error. */
 			if (index->rd_opcintype[i] == INT4OID)
-				values[i] = DirectFunctionCall1(jsonb_hash, JsonbPGetDatum(schedule_header(slot)));
+				values[i] =
+					DirectFunctionCall1(jsonb_hash, JsonbPGetDatum(get_schedule_header(slot)));
 			else
 				values[i] = PointerGetDatum(store_error_kind(store_dead_letter_error(slot)));
 			isnull[i] = false;

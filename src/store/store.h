@@ -616,7 +616,7 @@ typedef struct Ticket
 	TimestampTz group_lease_start;
 	/*
 	 * Determines the position of the group's ticket when it is requeued (see
-	 * group_turn_return_seq()). 0 means that it gets a new sequence number.
+	 * group_turn_requeue_seq()). 0 means that it gets a new sequence number.
 	 */
 	int64 return_seq;
 	bool starts_lease; /* is this the first job of a lease? */
@@ -696,7 +696,7 @@ typedef struct Lease
 	int64 session; /* liveness key of the worker's session, or 0 */
 	/*
 	 * Determines the position of the group's ticket when it is requeued (see
-	 * group_turn_return_seq()). 0 means that it gets a new sequence number.
+	 * group_turn_requeue_seq()). 0 means that it gets a new sequence number.
 	 */
 	int64 return_seq;
 	/* Lease duration in microseconds, if the group or its first job specifies one, else 0. */
@@ -718,12 +718,12 @@ typedef struct Lease
 	 * True if we must not delete the lease row after reclaiming its jobs, because another
 	 * transaction has locked the row or some of the jobs. Not stored in the table.
 	 */
-	bool keep_row;
+	bool keep_lease_row;
 } Lease;
 
 /* Does the lease cover multiple jobs that finish independently? */
 static inline bool
-lease_is_shared(const Lease *lease)
+lease_has_independent_jobs(const Lease *lease)
 {
 	return lease->group_id == 0 && lease->njobs > 1;
 }
@@ -776,7 +776,7 @@ extern bool store_lease_reread(StoreTable *lease, Lease *row);
 extern bool store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLockMode lock);
 extern TransactionId store_get_blocking_xid(StoreTable *t, ItemPointer tid, LeaseLockMode lock);
 extern bool store_can_lock(StoreTable *t, ItemPointer tid, LeaseLockMode lock);
-extern bool store_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock);
+extern bool store_row_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock);
 extern bool store_wait_for_xact(TransactionId xid);
 extern void store_guard_acquire(StoreTable *t, int64 id);
 extern void store_guard_release(StoreTable *t, int64 id);
@@ -955,19 +955,19 @@ typedef struct UniqueLookup
 /* store_unique.c */
 extern int64 store_unique_find_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_id,
 								   const text *key, TupleTableSlot *row);
-extern bool store_keys_may_exist(StoreTable *t, int index, int32 queue_id);
+extern bool store_unique_keys_may_exist(StoreTable *t, int index, int32 queue_id);
 extern void store_unique_begin(UniqueLookup *lookup, StoreTable *job);
 extern void store_unique_end(UniqueLookup *lookup);
 extern UniqueKeyState store_unique_find(UniqueLookup *lookup, int32 queue_id, const text *key,
 										bool wait, UniqueKeyOwner *owner);
 extern text *store_unique_next_key(UniqueLookup *lookup, int32 queue_id, const text *from,
 								   const text *to);
-extern UniqueWindow store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id,
-									  const text *key, TimestampTz now);
-extern void store_windows_delete(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
-								 bool all_other_jobs);
-extern void store_window_insert(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
-								TimestampTz since, TimestampTz until);
+extern UniqueWindow store_unique_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id,
+											 const text *key, TimestampTz now);
+extern void store_unique_windows_delete(StoreTable *window, int32 queue_id, const text *key,
+										int64 job_id, bool all_other_jobs);
+extern void store_unique_window_insert(StoreTable *window, int32 queue_id, const text *key,
+									   int64 job_id, TimestampTz since, TimestampTz until);
 
 /* Result of looking up a once() key. */
 typedef enum OnceRecordState
@@ -1116,10 +1116,10 @@ extern void store_member_fill(TupleTableSlot *slot, int32 queue_id, int64 batch,
 							  bool in_after, TimestampTz check_at);
 extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 							   int64 from_job);
-extern bool store_is_member(Snapshot snapshot, int64 batch, int64 job_id);
+extern bool store_job_is_batch_member(Snapshot snapshot, int64 batch, int64 job_id);
 extern void store_member_unset_child(int64 batch, int64 job_id);
-extern bool store_is_child(Snapshot snapshot, int64 parent, int64 job_id);
-extern bool store_is_referenced(StoreTable *member, Snapshot snapshot, int64 job_id);
+extern bool store_job_is_child(Snapshot snapshot, int64 parent, int64 job_id);
+extern bool store_job_is_referenced(StoreTable *member, Snapshot snapshot, int64 job_id);
 extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);
 extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
 extern int64 store_last_revival(Snapshot snapshot, int64 job_id);

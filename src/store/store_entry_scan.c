@@ -63,20 +63,20 @@ store_slot_flatten(TupleTableSlot *slot)
 }
 
 /*
- * Share-lock the slot's buffer and return the tuple header. Call unlock_header() when done.
+ * Share-lock the slot's buffer and return the tuple header. Call unlock_tuple_header() when done.
  *
  * We need the lock to read the XIDs and infomask bits consistently. An XID is meaningless without
  * its infomask, since its commit status may have been truncated away or the XID reused.
  */
 static HeapTupleHeader
-lock_header(TupleTableSlot *slot)
+lock_tuple_header(TupleTableSlot *slot)
 {
 	LockBuffer(((BufferHeapTupleTableSlot *) slot)->buffer, BUFFER_LOCK_SHARE);
 	return ExecFetchSlotHeapTuple(slot, false, NULL)->t_data;
 }
 
 static void
-unlock_header(TupleTableSlot *slot)
+unlock_tuple_header(TupleTableSlot *slot)
 {
 	LockBuffer(((BufferHeapTupleTableSlot *) slot)->buffer, BUFFER_LOCK_UNLOCK);
 }
@@ -88,7 +88,7 @@ unlock_header(TupleTableSlot *slot)
 bool
 store_slot_is_locked(TupleTableSlot *slot)
 {
-	HeapTupleHeader row = lock_header(slot);
+	HeapTupleHeader row = lock_tuple_header(slot);
 	TransactionId xmax = HeapTupleHeaderGetRawXmax(row);
 	bool locked;
 
@@ -98,7 +98,7 @@ store_slot_is_locked(TupleTableSlot *slot)
 		locked = MultiXactIdIsRunning(xmax, HEAP_XMAX_IS_LOCKED_ONLY(row->t_infomask));
 	else
 		locked = !TransactionIdIsCurrentTransactionId(xmax) && TransactionIdIsInProgress(xmax);
-	unlock_header(slot);
+	unlock_tuple_header(slot);
 	return locked;
 }
 
@@ -173,11 +173,11 @@ store_entry_xmin_committed(StoreEntryScan *entry_scan)
 	if (!table_tuple_fetch_row_version(entry_scan->desc->heapRelation, &tid, SnapshotAny,
 									   entry_scan->slot))
 		return false;
-	row = lock_header(entry_scan->slot);
+	row = lock_tuple_header(entry_scan->slot);
 	committed = HeapTupleHeaderXminCommitted(row) ||
 				(!HeapTupleHeaderXminInvalid(row) &&
 				 TransactionIdDidCommit(HeapTupleHeaderGetRawXmin(row)));
-	unlock_header(entry_scan->slot);
+	unlock_tuple_header(entry_scan->slot);
 	ExecClearTuple(entry_scan->slot);
 	return committed;
 }

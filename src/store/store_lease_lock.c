@@ -216,7 +216,7 @@ store_can_lock(StoreTable *t, ItemPointer tid, LeaseLockMode lock)
  * the given mode. The slot must come from store_create_slot().
  */
 bool
-store_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock)
+store_row_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock)
 {
 	HeapTupleHeader tuple = ExecFetchSlotHeapTuple(row, false, NULL)->t_data;
 	TupleLockers lockers;

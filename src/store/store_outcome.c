@@ -93,7 +93,7 @@ store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberFlags *row
 
 /* Is the job a true member of the batch, rather than just a dependency of its callback? */
 bool
-store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
+store_job_is_batch_member(Snapshot snapshot, int64 batch, int64 job_id)
 {
 	MemberFlags row;
 
@@ -137,7 +137,7 @@ store_member_unset_child(int64 batch, int64 job_id)
  * since by an enqueue with on_conflict => 'replace'.
  */
 bool
-store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
+store_job_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 {
 	MemberFlags row;
 
@@ -146,7 +146,7 @@ store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 
 /* Does the job have a member row in any batch? */
 bool
-store_is_referenced(StoreTable *member, Snapshot snapshot, int64 job_id)
+store_job_is_referenced(StoreTable *member, Snapshot snapshot, int64 job_id)
 {
 	StoreScan scan;
 	bool found;
@@ -230,7 +230,7 @@ copy_varlena(TupleTableSlot *slot, int attnum)
  * result or error has not been erased.
  */
 static bool
-takes_precedence(const OutcomeRow *a, const OutcomeRow *b)
+outcome_takes_precedence(const OutcomeRow *a, const OutcomeRow *b)
 {
 	/* cppcheck-suppress ctuuninitvar ; it does not see that b is only read after it was found */
 	if ((a->outcome == OUTCOME_COMPLETED) != (b->outcome == OUTCOME_COMPLETED))
@@ -267,7 +267,7 @@ find_outcome(Snapshot snapshot, int64 job_id, bool with_content, OutcomeRow *row
 			.error = get_raw_varlena(scan.slot, Anum_outcome_error)};
 
 		CHECK_FOR_INTERRUPTS();
-		if (next.outcome == OUTCOME_NONE || (found && !takes_precedence(&next, row)))
+		if (next.outcome == OUTCOME_NONE || (found && !outcome_takes_precedence(&next, row)))
 			continue;
 		*row = next;
 		row->enqueued_by = copy_varlena(scan.slot, Anum_outcome_enqueued_by);
@@ -279,7 +279,7 @@ find_outcome(Snapshot snapshot, int64 job_id, bool with_content, OutcomeRow *row
 		}
 		found = true;
 	}
-	/* We kept these pointers only so that takes_precedence() could test them for NULL. */
+	/* We kept these pointers only so that outcome_takes_precedence() could test them for NULL. */
 	if (!with_content)
 	{
 		row->result = NULL;

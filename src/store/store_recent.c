@@ -140,8 +140,8 @@ has_few_jobs(const HistoryPartition *part, Snapshot snapshot, int32 queue_id)
  * weights greater than 1, and we return false.
  */
 bool
-store_recent_foreach(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
-					 RecentJobCallback visit, void *arg)
+store_recent_foreach_job(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
+						 RecentJobCallback visit, void *arg)
 {
 	HistoryPartition parts[NUM_HISTORY_RING_TABLES + 1];
 	int64 size = 0;

@@ -7,7 +7,7 @@
 /* Called for each sampled history row. weight is the number of rows that it represents. */
 typedef void (*RecentJobCallback)(TupleTableSlot *row, double weight, void *arg);
 
-extern bool store_recent_foreach(Snapshot snapshot, int32 queue_id, TimestampTz since,
-								 int max_pages, RecentJobCallback visit, void *arg);
+extern bool store_recent_foreach_job(Snapshot snapshot, int32 queue_id, TimestampTz since,
+									 int max_pages, RecentJobCallback visit, void *arg);
 
 #endif

@@ -46,17 +46,18 @@ choose_filter_snapshot(Snapshot *snapshot)
 
 /* Is the tuple visible to the snapshot returned by choose_filter_snapshot(), if any? */
 static inline bool
-passes_filter(Relation rel, TupleTableSlot *slot, Snapshot filter)
+visible_to_filter_snapshot(Relation rel, TupleTableSlot *slot, Snapshot filter)
 {
 	return likely(filter == NULL) || table_tuple_satisfies_snapshot(rel, slot, filter);
 }
 
 /* Fetch the next visible tuple from an index scan. Returns false when there are no more. */
 static inline bool
-next_visible(IndexScanDesc desc, Snapshot filter, ScanDirection direction, TupleTableSlot *slot)
+fetch_next_visible_tuple(IndexScanDesc desc, Snapshot filter, ScanDirection direction,
+						 TupleTableSlot *slot)
 {
 	while (index_getnext_slot(desc, direction, slot))
-		if (passes_filter(desc->heapRelation, slot, filter))
+		if (visible_to_filter_snapshot(desc->heapRelation, slot, filter))
 			return true;
 	return false;
 }
@@ -130,14 +131,16 @@ store_scan_by_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, i
 bool
 store_scan_next(StoreScan *scan)
 {
-	return next_visible(scan->desc, scan->filter_snapshot, ForwardScanDirection, scan->slot);
+	return fetch_next_visible_tuple(scan->desc, scan->filter_snapshot, ForwardScanDirection,
+									scan->slot);
 }
 
 /* Like store_scan_next(), but move backward. A scan cannot change direction. */
 bool
 store_scan_prev(StoreScan *scan)
 {
-	return next_visible(scan->desc, scan->filter_snapshot, BackwardScanDirection, scan->slot);
+	return fetch_next_visible_tuple(scan->desc, scan->filter_snapshot, BackwardScanDirection,
+									scan->slot);
 }
 
 /* Fetch the visible tuple in the current index entry's HOT chain. Returns false if not found. */
@@ -146,7 +149,7 @@ store_entry_fetch(IndexScanDesc desc, Snapshot filter, TupleTableSlot *slot)
 {
 	while (index_fetch_heap(desc, slot))
 	{
-		if (passes_filter(desc->heapRelation, slot, filter))
+		if (visible_to_filter_snapshot(desc->heapRelation, slot, filter))
 			return true;
 		if (!desc->xs_heap_continue)
 			break;
@@ -175,7 +178,7 @@ store_fetch_by_id(StoreTable *t, int index, Snapshot snapshot, int64 id, TupleTa
 
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(id));
 	index_rescan(desc, &key, 1, NULL, 0);
-	found = next_visible(desc, filter, ForwardScanDirection, slot);
+	found = fetch_next_visible_tuple(desc, filter, ForwardScanDirection, slot);
 	index_endscan(desc);
 	if (!found)
 		ExecClearTuple(slot);
@@ -209,7 +212,7 @@ store_fetch_by_tid(StoreTable *t, Snapshot snapshot, ItemPointer tid, TupleTable
 	Snapshot filter = choose_filter_snapshot(&snapshot);
 
 	return table_tuple_fetch_row_version(t->rel, tid, snapshot, slot) &&
-		   passes_filter(t->rel, slot, filter);
+		   visible_to_filter_snapshot(t->rel, slot, filter);
 }
 
 /*
@@ -281,9 +284,10 @@ bool
 store_full_scan_next(StoreFullScan *scan, TupleTableSlot *slot)
 {
 	if (scan->index_scan)
-		return next_visible(scan->index_scan, scan->filter_snapshot, ForwardScanDirection, slot);
+		return fetch_next_visible_tuple(scan->index_scan, scan->filter_snapshot,
+										ForwardScanDirection, slot);
 	while (table_scan_getnextslot(scan->heap_scan, ForwardScanDirection, slot))
-		if (passes_filter(scan->heap_scan->rs_rd, slot, scan->filter_snapshot))
+		if (visible_to_filter_snapshot(scan->heap_scan->rs_rd, slot, scan->filter_snapshot))
 			return true;
 	return false;
 }

@@ -70,7 +70,7 @@ store_unique_find_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_i
  * whether the index has ever had any entries, which is much cheaper than a lookup.
  */
 bool
-store_keys_may_exist(StoreTable *t, int index, int32 queue_id)
+store_unique_keys_may_exist(StoreTable *t, int index, int32 queue_id)
 {
 	bool found = RelationGetNumberOfBlocks(store_get_index(t, index)) > 1;
 	Snapshot snapshot;
@@ -144,8 +144,8 @@ store_unique_next_key(UniqueLookup *lookup, int32 queue_id, const text *from, co
  * will finish shortly.
  */
 static bool
-read_entry(UniqueLookup *lookup, ScanKey keys, UniqueKeyOwner *owner, TransactionId *wait_xid,
-		   uint32 *spec_token, ItemPointer tid)
+read_first_key_entry(UniqueLookup *lookup, ScanKey keys, UniqueKeyOwner *owner,
+					 TransactionId *wait_xid, uint32 *spec_token, ItemPointer tid)
 {
 	bool found;
 
@@ -190,7 +190,7 @@ store_unique_find(UniqueLookup *lookup, int32 queue_id, const text *key, bool wa
 		uint32 spec_token;
 
 		CHECK_FOR_INTERRUPTS();
-		if (!read_entry(lookup, keys, owner, &wait_xid, &spec_token, &tid))
+		if (!read_first_key_entry(lookup, keys, owner, &wait_xid, &spec_token, &tid))
 			return UNIQUE_KEY_FREE;
 		if (!TransactionIdIsValid(wait_xid))
 			return UNIQUE_KEY_TAKEN;
@@ -206,8 +206,8 @@ store_unique_find(UniqueLookup *lookup, int32 queue_id, const text *key, bool wa
 
 /* Return the key's reservation that is currently in effect. Its job_id is 0 if there is none. */
 UniqueWindow
-store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, const text *key,
-				  TimestampTz now)
+store_unique_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, const text *key,
+						 TimestampTz now)
 {
 	UniqueWindow row = {0};
 	ScanKeyData keys[2];
@@ -233,8 +233,8 @@ store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, const t
  * delete all the other reservations of the key instead.
  */
 void
-store_windows_delete(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
-					 bool all_other_jobs)
+store_unique_windows_delete(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
+							bool all_other_jobs)
 {
 	Snapshot snapshot = store_get_snapshot();
 	ScanKeyData keys[2];
@@ -251,8 +251,8 @@ store_windows_delete(StoreTable *window, int32 queue_id, const text *key, int64 
 }
 
 void
-store_window_insert(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
-					TimestampTz since, TimestampTz until)
+store_unique_window_insert(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
+						   TimestampTz since, TimestampTz until)
 {
 	TupleTableSlot *slot = store_insert_slot(window, 0);
 

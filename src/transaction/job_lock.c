@@ -101,7 +101,7 @@ make_lock_tag(int64 key)
 }
 
 static void
-acquire_or_release(int64 key, int mode, bool acquire)
+acquire_or_release_lock(int64 key, int mode, bool acquire)
 {
 	LOCKTAG tag = make_lock_tag(key);
 
@@ -116,19 +116,19 @@ acquire_or_release(int64 key, int mode, bool acquire)
 
 /* Acquire or release all locks in a set, in key order. */
 static void
-acquire_or_release_all(const JobLockSet *locks, bool acquire)
+acquire_or_release_lock_set(const JobLockSet *locks, bool acquire)
 {
 	for (int i = 0; i < NUM_JOB_STRIPES; i++)
 		if (locks->stripe_modes[i] != 0)
-			acquire_or_release(i - NUM_JOB_STRIPES, stripe_mode(locks, i), acquire);
+			acquire_or_release_lock(i - NUM_JOB_STRIPES, stripe_mode(locks, i), acquire);
 	for (int i = 0; i < locks->njobs; i++)
-		acquire_or_release(locks->jobs[i].job_id, locks->jobs[i].mode, acquire);
+		acquire_or_release_lock(locks->jobs[i].job_id, locks->jobs[i].mode, acquire);
 }
 
 void
 job_locks_acquire(const JobLockSet *locks)
 {
-	acquire_or_release_all(locks, true);
+	acquire_or_release_lock_set(locks, true);
 }
 
 static bool
@@ -156,6 +156,6 @@ job_locks_try_acquire(JobLockSet *locks)
 void
 job_locks_release(JobLockSet *locks)
 {
-	acquire_or_release_all(locks, false);
+	acquire_or_release_lock_set(locks, false);
 	memset(locks, 0, sizeof(*locks));
 }

@@ -25,11 +25,11 @@ typedef struct QueueChanges
 	bool notify;      /* the queue sends a NOTIFY for new jobs */
 	int32 alert_dead; /* dead-letter alert threshold, or 0 if disabled */
 	int64 alert_interval;
-	TicketCounts ready_tickets; /* tickets that became ready */
-	int nreserved;              /* our share of slot->num_reserved_jobs */
-	TimestampTz next_due_at;    /* due time of the earliest new delayed ticket */
-	int64 retrying_job_id;      /* last job that failed on attempt 3 or later, or 0 */
-	int64 dead_job_id;          /* last job marked dead, or 0 */
+	TicketCounts ready_tickets;    /* tickets that became ready */
+	int nreserved;                 /* our share of slot->num_reserved_jobs */
+	TimestampTz next_due_at;       /* due time of the earliest new delayed ticket */
+	int64 repeated_failure_job_id; /* last job that failed on attempt 3 or later, or 0 */
+	int64 dead_job_id;             /* last job marked dead, or 0 */
 	int64 counts[NUM_COUNTERS];
 	LocalHistogram *histograms[NUM_LATENCY_KINDS]; /* in TopTransactionContext, or NULL */
 } QueueChanges;

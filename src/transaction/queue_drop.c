@@ -50,7 +50,7 @@ is_blocking_others(void)
  * compensate, check every deadlock_timeout whether another session is blocked on us.
  */
 void
-wait_for_commits(pg_atomic_uint32 *ncommitting)
+wait_for_enqueue_commits(pg_atomic_uint32 *ncommitting)
 {
 	TimestampTz start = GetCurrentTimestamp();
 	TimestampTz last_check_time = start;
@@ -123,7 +123,7 @@ try_prevent_drop(QueueChanges *changes)
 
 /* Undo try_prevent_drop() for the xact_queue_changes entries starting at index first. */
 static void
-release_committing_counts(int first)
+release_drop_interlocks(int first)
 {
 	for (int i = first; i < xact_queue_changes.nitems; i++)
 	{
@@ -155,7 +155,7 @@ queue_drop_begin(QueueInfo *queue)
 	changes->dropping = true;
 	pg_atomic_write_u32(&changes->slot->drop_in_progress, QUEUE_DROP_IN_PROGRESS);
 	pg_memory_barrier();
-	wait_for_commits(&changes->slot->num_enqueue_commits);
+	wait_for_enqueue_commits(&changes->slot->num_enqueue_commits);
 }
 
 /*
@@ -193,7 +193,7 @@ queue_drop_precommit(bool prepare)
 		drop_prevented = !QUEUE_CHANGES(i)->enqueued || try_prevent_drop(QUEUE_CHANGES(i));
 	if (!drop_prevented)
 	{
-		release_committing_counts(0);
+		release_drop_interlocks(0);
 		lock_enqueued_queues();
 	}
 	for (int i = 0; i < xact_queue_changes.nitems; i++)
@@ -212,7 +212,7 @@ queue_drop_precommit(bool prepare)
 void
 queue_drop_cleanup(DbSlot *db, int first)
 {
-	release_committing_counts(first);
+	release_drop_interlocks(first);
 	for (int i = first; i < xact_queue_changes.nitems; i++)
 	{
 		QueueChanges *changes = QUEUE_CHANGES(i);

@@ -50,7 +50,7 @@ extern void queue_drop_cleanup(DbSlot *db, int first);
  * wait is normally short. Raises 40P01 if one of them appears to be blocked on a lock we hold, or
  * 55P03 after lock_timeout or jobq.commit_timeout.
  */
-extern void wait_for_commits(pg_atomic_uint32 *ncommitting);
+extern void wait_for_enqueue_commits(pg_atomic_uint32 *ncommitting);
 
 /* objsubid used by queue_drop_lock(). Must differ from those of other queue locks. */
 #define QUEUE_DROP_LOCK_SUBID 3

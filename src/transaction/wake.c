@@ -92,7 +92,8 @@ wake_drained_workers(void)
 bool
 wake_job_has_waiters(int64 job_id)
 {
-	return pg_atomic_read_u32(&jobq_shared->job_wait_lists[wake_job_slot(job_id)].nwaiters) > 0;
+	return pg_atomic_read_u32(
+			   &jobq_shared->job_wait_lists[wake_job_wait_list_index(job_id)].nwaiters) > 0;
 }
 
 /* After commit, wake the sessions waiting for jobs that this transaction finished. */

@@ -35,7 +35,7 @@ extern uint64 wake_job_slot_mask;
 
 /* Return a job's index into job_wait_lists. */
 static inline int
-wake_job_slot(int64 job_id)
+wake_job_wait_list_index(int64 job_id)
 {
 	return murmurhash32((uint32) job_id ^ (uint32) (job_id >> 32)) % JOB_WAIT_SLOTS;
 }
@@ -44,7 +44,7 @@ wake_job_slot(int64 job_id)
 static inline void
 wake_record_finished_job(int64 job_id)
 {
-	wake_job_slot_mask |= UINT64CONST(1) << wake_job_slot(job_id);
+	wake_job_slot_mask |= UINT64CONST(1) << wake_job_wait_list_index(job_id);
 }
 
 extern void wake_record_drain(DbSlot *db);

@@ -248,7 +248,7 @@ xact_call_end(bool async_ok)
 
 /* Add delta to one of the queue's counters at commit. */
 void
-xact_add_count(QueueInfo *queue, JobqCounter counter, int64 delta)
+xact_add_to_counter(QueueInfo *queue, JobqCounter counter, int64 delta)
 {
 	QueueChanges *changes = xact_get_queue_changes(queue);
 
@@ -261,14 +261,14 @@ xact_add_count(QueueInfo *queue, JobqCounter counter, int64 delta)
 void
 xact_record_repeated_failure(QueueInfo *queue, int64 job_id)
 {
-	xact_get_queue_changes(queue)->retrying_job_id = job_id;
+	xact_get_queue_changes(queue)->repeated_failure_job_id = job_id;
 }
 
 /* Count a new dead job, and remember its ID for the server log. */
 void
 xact_record_dead_job(QueueInfo *queue, int64 job_id)
 {
-	xact_add_count(queue, TOTAL_DEAD, 1);
+	xact_add_to_counter(queue, TOTAL_DEAD, 1);
 	xact_get_queue_changes(queue)->dead_job_id = job_id;
 }
 
@@ -340,7 +340,7 @@ xact_request_wake_all(QueueInfo *queue)
 
 /* Preallocate list space, so that recording a deleted ticket can't fail for lack of memory. */
 void
-xact_preallocate(void)
+xact_preallocate_lists(void)
 {
 	deferred_list_reserve(&ticket_ranges);
 	deferred_list_reserve(&xact_queue_changes);
@@ -365,9 +365,9 @@ xact_record_removed_ticket(QueueInfo *queue, int lane, int priority, int64 seq)
 {
 	record_ticket_range(queue, lane, priority, true, seq, seq, 1);
 	if (lane_has_groups(lane))
-		xact_add_count(queue, COUNT_GROUPS_READY, -1);
+		xact_add_to_counter(queue, COUNT_GROUPS_READY, -1);
 	if (lane_has_suspects(lane))
-		xact_add_count(queue, COUNT_SUSPECTS, -1);
+		xact_add_to_counter(queue, COUNT_SUSPECTS, -1);
 }
 
 /*
@@ -513,10 +513,10 @@ apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
 		TimestampTz now = jobq_test ? clock_now() : GetCurrentTransactionStopTimestamp();
 
 		queue_flow_maybe_sample(slot, now);
-		if (changes->retrying_job_id != 0)
+		if (changes->repeated_failure_job_id != 0)
 		{
 			slot->repeated_failure_at = now;
-			slot->retrying_job_id = changes->retrying_job_id;
+			slot->repeated_failure_job_id = changes->repeated_failure_job_id;
 		}
 		if (changes->dead_job_id != 0)
 		{
@@ -655,7 +655,7 @@ apply_deferred_changes(void)
 		else if (entry->kind == JOB_CLAIMED && pg_atomic_read_u32(&jobq_shared->nrollbacks) > 0)
 			shmem_rollback_clear(MyDatabaseId, entry->job_id, PG_INT32_MAX);
 		else if (entry->kind == JOB_CANCEL_REQUESTED)
-			executor_slot_cancel(MyDatabaseId, entry->job_id);
+			executor_slot_cancel_job(MyDatabaseId, entry->job_id);
 	}
 	for (int i = 0; i < ticket_ranges.nitems; i++)
 		if (!TICKET_RANGE(i)->removed)
@@ -722,7 +722,7 @@ release_reservation(QueueChanges *changes)
 
 /* Release the drop interlocks and reservations of the queue entries starting at index first. */
 static void
-release_queue_slots(int first)
+release_interlocks_and_reservations(int first)
 {
 	queue_drop_cleanup(xact_db_slot, first);
 	for (int i = first; i < xact_queue_changes.nitems; i++)
@@ -743,7 +743,7 @@ free_created_queues(int first)
 static void
 reset_xact_state(void)
 {
-	release_queue_slots(0);
+	release_interlocks_and_reservations(0);
 	deferred_list_reset(&xact_queue_changes);
 	deferred_list_reset(&ticket_ranges);
 	deferred_list_reset(&job_changes);
@@ -842,7 +842,7 @@ xact_at_abort(void)
 			ndelivered--;
 	if (xact_db_slot)
 		undo_claims(0, 0);
-	release_queue_slots(0);
+	release_interlocks_and_reservations(0);
 	free_created_queues(0);
 	/*
 	 * If we dropped and recreated the extension, the abort has restored the old one, but its due
@@ -873,7 +873,7 @@ xact_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool commit
 		while (njobs > 0 && JOB_CHANGE(njobs - 1)->subid == subid)
 			njobs--;
 		undo_claims(nranges, njobs);
-		release_queue_slots(nqueues);
+		release_interlocks_and_reservations(nqueues);
 		free_created_queues(nqueues);
 	}
 	if (first_use_subid == subid)

@@ -44,7 +44,7 @@ extern void xact_call_begin(DbSlot *db);
 extern DbSlot *xact_get_db_slot(void);
 extern void xact_call_end(bool async_ok);
 
-extern void xact_add_count(QueueInfo *queue, JobqCounter counter, int64 delta);
+extern void xact_add_to_counter(QueueInfo *queue, JobqCounter counter, int64 delta);
 extern void xact_record_dead_job(QueueInfo *queue, int64 job_id);
 extern void xact_record_repeated_failure(QueueInfo *queue, int64 job_id);
 extern void xact_record_duration(QueueInfo *queue, LatencyKind kind, int64 usecs);
@@ -53,7 +53,7 @@ extern void xact_record_ready_tickets(QueueInfo *queue, int lane, int priority, 
 extern void xact_reserve_jobs(QueueInfo *queue, int n);
 extern int64 xact_get_active_delta(QueueInfo *queue, int64 *reserved);
 extern void xact_request_wake_all(QueueInfo *queue);
-extern void xact_preallocate(void);
+extern void xact_preallocate_lists(void);
 extern void xact_record_removed_ticket(QueueInfo *queue, int lane, int priority, int64 seq);
 extern void xact_record_claim(QueueInfo *queue, int64 job_id);
 extern void xact_record_delivery(void);

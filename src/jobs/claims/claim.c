@@ -144,7 +144,7 @@ fits_suspect_quota(ClaimState *claim, Snapshot snapshot, Ticket *ticket)
 
 /* Account for n jobs claimed from groups. Returns true if the claim is now full. */
 static bool
-add_group_jobs(ClaimState *claim, int n)
+count_claimed_group_jobs(ClaimState *claim, int n)
 {
 	Assert(claim->nclaimed + n <= claim->max_jobs);
 
@@ -171,7 +171,7 @@ claim_group_jobs(ClaimState *claim, Ticket *ticket)
 			&claim->parallel, &claim->group, ticket,
 			claim->single_lease ? Min(capacity, claim->group.group_batch) : capacity, ticket);
 	claim->group_deferred |= n == 0;
-	return add_group_jobs(claim, n);
+	return count_claimed_group_jobs(claim, n);
 }
 
 /*
@@ -216,7 +216,7 @@ try_claim_ticket(ClaimState *claim, Snapshot snapshot, TupleTableSlot *slot, int
 	}
 	else
 	{
-		xact_preallocate();
+		xact_preallocate_lists();
 		if (store_delete(claim->ready, &ticket->tid, false) != TM_Ok)
 			return false;
 		DEBUG_POINT("claim-took");
@@ -225,7 +225,7 @@ try_claim_ticket(ClaimState *claim, Snapshot snapshot, TupleTableSlot *slot, int
 			return claim_group_jobs(claim, ticket);
 		if (ticket->crashes > 0)
 			suspect_quota_consume(claim->suspect_quota, ticket->crashes);
-		xact_add_count(claim->queue, COUNT_READY, -1);
+		xact_add_to_counter(claim->queue, COUNT_READY, -1);
 		if (claim->budget)
 			claim_budget_charge(claim->budget, claim->queue, snapshot, ticket);
 		if (claim_budget_exhausted(claim->budget))
@@ -533,7 +533,7 @@ should_skip_lane(const ClaimState *claim, int lane)
 
 /* Position each lane's scan at its most urgent priority. */
 static void
-open_lanes(ClaimState *claim, CursorScan *scans, bool *has_tickets)
+begin_lane_scans(ClaimState *claim, CursorScan *scans, bool *has_tickets)
 {
 	bool claimable = !queue_drop_is_waiting(claim->queue);
 
@@ -602,7 +602,7 @@ claim_ready_tickets(ClaimState *claim)
 	QueueSlot *slot = claim->queue->slot;
 	CursorScan scans[NUM_LANES];
 	bool has_tickets[NUM_LANES];
-	uint32 turn = slot ? pg_atomic_fetch_add_u32(&slot->lane_rotation, 1) : 0;
+	uint32 turn = slot ? pg_atomic_fetch_add_u32(&slot->lane_rotation_counter, 1) : 0;
 	const JobqLane *order = lane_orders[turn % lengthof(lane_orders)];
 	bool oldest_first = claim->queue->aging && turn % AGING_CLAIM_INTERVAL == 0 &&
 						!claim->probe_only && claim->priority_bound == NULL;
@@ -610,14 +610,14 @@ claim_ready_tickets(ClaimState *claim)
 	claim->parallel.priority_limit = PG_INT32_MAX;
 	for (int lane = 0; lane < NUM_LANES; lane++)
 		init_lane_cursors(claim, lane);
-	open_lanes(claim, scans, has_tickets);
+	begin_lane_scans(claim, scans, has_tickets);
 	if (oldest_first)
 	{
 		int lane = find_oldest_lane(claim, order, scans, has_tickets);
 
 		if (lane >= 0)
 			scan_and_advance_cursor(claim, lane, &scans[lane]);
-		open_lanes(claim, scans, has_tickets);
+		begin_lane_scans(claim, scans, has_tickets);
 	}
 	while (claim->nclaimed < claim->max_jobs)
 	{
@@ -637,11 +637,11 @@ claim_ready_tickets(ClaimState *claim)
 		 * groups again once no other tickets remain at their priority.
 		 */
 		if (claim->parallel.held_groups != NIL &&
-			add_group_jobs(claim,
-						   parallel_claim_more_turns(&claim->parallel, &claim->group,
-													 best < 0 ? PG_INT32_MAX : scans[best].priority,
-													 claim->max_jobs - claim->nclaimed,
-													 &claim->tickets[claim->nclaimed])))
+			count_claimed_group_jobs(
+				claim, parallel_claim_more_turns(&claim->parallel, &claim->group,
+												 best < 0 ? PG_INT32_MAX : scans[best].priority,
+												 claim->max_jobs - claim->nclaimed,
+												 &claim->tickets[claim->nclaimed])))
 			break;
 		if (best < 0 || scans[best].priority > claim->parallel.priority_limit ||
 			(claim->priority_bound && scans[best].priority >= *claim->priority_bound))

@@ -58,13 +58,13 @@ build_crash_limit_error(int64 job_id, const JobAttempt *attempt, const text *cau
  * and the job is retried until it runs out of attempts.
  */
 void
-crash_record(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
-			 JobFailure *failure)
+crash_record_for_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+					 const JobAttempt *attempt, JobFailure *failure)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	int crashes = slot_int32_or_zero(job, Anum_job_crashes) + 1;
 
-	xact_add_count(queue, TOTAL_CRASHES, 1);
+	xact_add_to_counter(queue, TOTAL_CRASHES, 1);
 	failure->crashed = true;
 	failure->is_free_attempt = !attempts_include_crashes(queue, job);
 	store_job_set_crashes(tables->job, job, crashes, failure->is_free_attempt ? 1 : 0);
@@ -90,6 +90,6 @@ crash_record_later_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job)
 
 	if (crashes >= JOBQ_CRASHES_TO_SUSPECT)
 		return;
-	xact_add_count(queue, TOTAL_CRASHES, 1);
+	xact_add_to_counter(queue, TOTAL_CRASHES, 1);
 	store_job_set_crashes(tables->job, job, crashes + 1, 0);
 }

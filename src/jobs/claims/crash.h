@@ -5,8 +5,8 @@
 #include "cache/queue_cache.h"
 #include "jobs/transition.h"
 
-extern void crash_record(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
-						 const JobAttempt *attempt, JobFailure *failure);
+extern void crash_record_for_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+								 const JobAttempt *attempt, JobFailure *failure);
 extern void crash_record_later_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job);
 
 #endif

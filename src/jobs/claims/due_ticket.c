@@ -62,7 +62,7 @@ record_ready_tickets(QueueInfo *queue, Ticket *tickets, int n)
 	for (int r = 0; r < nranges; r++)
 		xact_record_ready_tickets(queue, ranges[r].lane, ranges[r].priority, ranges[r].min_seq,
 								  ranges[r].max_seq, ranges[r].ntickets);
-	xact_add_count(queue, COUNT_READY, n);
+	xact_add_to_counter(queue, COUNT_READY, n);
 }
 
 /*
@@ -88,7 +88,7 @@ defer_group_tickets(QueueInfo *queue, Ticket *tickets, int n)
 		bool isnull;
 
 		if (ticket->group_id <= 0)
-			xact_add_count(queue, ticket_counter(TABLE_DELAYED, ticket), -1);
+			xact_add_to_counter(queue, ticket_counter(TABLE_DELAYED, ticket), -1);
 		if (ticket->group_id == 0 && !ticket->joins_group)
 		{
 			tickets[nremaining++] = *ticket;

@@ -54,7 +54,7 @@
 static bool
 can_reclaim_partially(const Lease *row)
 {
-	return lease_is_shared(row) && row->session >= 0;
+	return lease_has_independent_jobs(row) && row->session >= 0;
 }
 
 /*
@@ -85,7 +85,7 @@ check_job_locks(Lease *row, bool lock)
 	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
-	return (row->locked_jobs_mask == 0 && !(lock && row->keep_row)) ||
+	return (row->locked_jobs_mask == 0 && !(lock && row->keep_lease_row)) ||
 		   (any_unlocked && can_reclaim_partially(row));
 }
 
@@ -94,13 +94,13 @@ check_job_locks(Lease *row, bool lock)
  * caller must hold the lease's row lock or its expiry lock.
  */
 static bool
-has_expired(StoreTable *lease_table, const Lease *row)
+lease_has_expired(StoreTable *lease_table, const Lease *row)
 {
 	/* Read the clock before calling liveness_grace_deadline(); see lease_extension.c. */
 	TimestampTz now = clock_now();
 	Lease newest = *row;
 
-	if (row->keep_row)
+	if (row->keep_lease_row)
 	{
 		store_lease_merge_uncommitted(lease_table, &newest);
 		/* Reread the lease, since the scan above can miss a row that cancel() is updating. */
@@ -112,8 +112,8 @@ has_expired(StoreTable *lease_table, const Lease *row)
 
 /*
  * Lock an expired lease and as many of its jobs as possible, setting row->locked_jobs_mask and
- * row->keep_row. Returns TM_Ok if the caller can go on to reclaim jobs, or TM_Deleted if the lease
- * no longer exists.
+ * row->keep_lease_row. Returns TM_Ok if the caller can go on to reclaim jobs, or TM_Deleted if the
+ * lease no longer exists.
  */
 static TM_Result
 lock_lease(StoreTable *lease_table, Lease *row, bool session_exited)
@@ -127,21 +127,21 @@ lock_lease(StoreTable *lease_table, Lease *row, bool session_exited)
 	if (!check_job_locks(row, false))
 		return TM_WouldBlock;
 	result = store_lease_lock(lease_table, row, LEASE_EXCLUSIVE, false);
-	row->keep_row =
+	row->keep_lease_row =
 		result == TM_WouldBlock && can_reclaim_partially(row) &&
 		!TransactionIdIsValid(store_get_blocking_xid(lease_table, &row->tid, LEASE_KEY_SHARE)) &&
 		store_expiry_try_lock(lease_table, row->token, ExclusiveLock);
-	if (result != TM_Ok && !row->keep_row)
+	if (result != TM_Ok && !row->keep_lease_row)
 		return result;
-	if (!(session_exited || has_expired(lease_table, row)) || !check_job_locks(row, true))
+	if (!(session_exited || lease_has_expired(lease_table, row)) || !check_job_locks(row, true))
 	{
-		if (row->keep_row)
+		if (row->keep_lease_row)
 			store_expiry_unlock(lease_table, row->token, ExclusiveLock);
 		return TM_WouldBlock;
 	}
-	if (row->keep_row)
+	if (row->keep_lease_row)
 		(void) store_lease_reread(lease_table, row); /* pick up any new cancel bits */
-	row->keep_row |= row->locked_jobs_mask != 0;
+	row->keep_lease_row |= row->locked_jobs_mask != 0;
 	return TM_Ok;
 }
 
@@ -164,7 +164,7 @@ lock_leases(StoreTable *lease_table, Lease *rows, int n, bool session_exited,
 		result = lock_lease(lease_table, &rows[i], session_exited);
 		if (result == TM_Ok)
 		{
-			if (rows[i].keep_row && on_busy)
+			if (rows[i].keep_lease_row && on_busy)
 				on_busy(expires_at);
 			rows[nlocked++] = rows[i];
 		}
@@ -250,7 +250,7 @@ build_expiry_failure(JobTables *tables, QueueInfo *queue, const Lease *row, Tupl
 						  .retryable = true};
 
 	if (crashed)
-		crash_record(tables, queue, job, attempt, &failure);
+		crash_record_for_job(tables, queue, job, attempt, &failure);
 	if (failure.is_free_attempt)
 		failure.retry_in_usecs = 0;
 	return failure;
@@ -277,7 +277,7 @@ reclaim_ungrouped_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot
 		if ((row->locked_jobs_mask & (UINT64CONST(1) << i)) != 0 ||
 			!store_lease_fetch_job(tables->job, snapshot, row, i, job))
 			continue;
-		if (outgoing_job_check(tables->job, row, i, job))
+		if (job_is_outgoing(tables->job, row, i, job))
 			(void) transition_cancel_outgoing(tables, queue, job, &attempt,
 											  crashed ? NULL : build_expiry_error(row, job));
 		else if (row->session < 0 && unfinished > 0)
@@ -333,9 +333,9 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 				crash_record_later_job(tables, queue, job);
 			group_lease_return_unstarted(&release, i, job, &attempt);
 		}
-		else if (outgoing_job_check(tables->job, row, i, job))
+		else if (job_is_outgoing(tables->job, row, i, job))
 		{
-			group_lease_remember_key(&release, job);
+			group_lease_save_group_key(&release, job);
 			(void) transition_cancel_outgoing(tables, queue, job, &attempt,
 											  crashed ? NULL : build_expiry_error(row, job));
 		}
@@ -353,7 +353,7 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 
 /*
  * Reclaim the jobs of a lease we have locked, and return their number. The lease row is deleted
- * unless row->keep_row is set.
+ * unless row->keep_lease_row is set.
  */
 static int
 reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot snapshot,
@@ -366,7 +366,7 @@ reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot s
 	 * To tell a timeout from a crash, we need the worker's latest heartbeat. That may be
 	 * uncommitted, or recorded only in shared memory.
 	 */
-	if (row->keep_row)
+	if (row->keep_lease_row)
 		store_lease_merge_uncommitted(lease_table, row);
 	row->lease_until = max_int64(row->lease_until, lease_extension_get_expiry(row->token, NULL));
 	row->extended_late |= lease_extension_was_late(row->token);
@@ -375,13 +375,13 @@ reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot s
 	else if (queue)
 		unfinished = reclaim_ungrouped_jobs(tables, queue, row, snapshot, job);
 	if (unfinished > 0)
-		xact_add_count(queue, COUNT_ACTIVE, -unfinished);
-	if (row->keep_row)
+		xact_add_to_counter(queue, COUNT_ACTIVE, -unfinished);
+	if (row->keep_lease_row)
 		return unfinished;
 	/* Don't count a live worker's timeouts, since this counter drives alerts about crashes. */
 	if (unfinished > 0 && (row->session < 0 || counts_as_crash(row, true)))
 	{
-		xact_add_count(queue, TOTAL_EXPIRED_LEASES, 1);
+		xact_add_to_counter(queue, TOTAL_EXPIRED_LEASES, 1);
 		if (row->worker && counts_as_crash(row, true))
 			worker_report_record_crash(text_to_cstring(row->worker), queue->id);
 	}

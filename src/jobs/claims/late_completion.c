@@ -33,10 +33,10 @@
  * ITEM_RESULT_TOO_LARGE if the result exceeds the queue's limit, and otherwise ITEM_MATCHED.
  */
 static LeaseItemStatus
-check_item(LeaseItem *item, QueueInfo *queue)
+check_late_finish_allowed(LeaseItem *item, QueueInfo *queue)
 {
 	item->entry->lease.queue_id = queue->id;
-	if (!lease_item_allowed(item, queue->id))
+	if (!lease_user_may_finish_jobs(item, queue->id))
 		return ITEM_LOST;
 	return lease_result_too_large(&item->entry->lease, item) ? ITEM_RESULT_TOO_LARGE : ITEM_MATCHED;
 }
@@ -67,7 +67,7 @@ check_waiting_job(Snapshot snapshot, TupleTableSlot *job, LeaseItem *item, Queue
 	if (*queue == NULL || !store_failure_find_last(snapshot, item->job_id, last) ||
 		last->lease.token != item->token)
 		return ITEM_LOST;
-	return check_item(item, *queue);
+	return check_late_finish_allowed(item, *queue);
 }
 
 /* Complete a job that is waiting to be retried. */
@@ -106,7 +106,7 @@ fail_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, Leas
 	WaitingJobLocation location;
 	GroupReleaseState release;
 	JobRemoveResult remove_result;
-	FailResult result;
+	JobFailResult result;
 	LeaseItemStatus status = check_waiting_job(snapshot, job, item, &queue, &last);
 	bool unordered;
 
@@ -119,7 +119,7 @@ fail_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, Leas
 		return ITEM_LOST;
 	store_failure_delete(&last);
 	store_job_set_crashes(tables->job, job, 0, last.is_free ? -1 : 0);
-	xact_add_count(queue, TOTAL_FAILED, -1);
+	xact_add_to_counter(queue, TOTAL_FAILED, -1);
 	attempt = make_late_attempt(item, &last.lease, last.attempt);
 	attempt.lease_expired = false;
 	if (unordered)
@@ -130,7 +130,7 @@ fail_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, Leas
 		group_lease_finish_release(&release);
 	}
 	if (result == FAIL_RETRY)
-		xact_add_count(queue, TOTAL_RETRIED, -1);
+		xact_add_to_counter(queue, TOTAL_RETRIED, -1);
 	return result == FAIL_RETRY ? ITEM_RETRY : result == FAIL_BLOCKED ? ITEM_BLOCKED : ITEM_DEAD;
 }
 
@@ -165,7 +165,7 @@ check_dead_job(TupleTableSlot *dead, LeaseItem *item, QueueInfo **queue, LostLea
 	store_lost_lease_read(dead, Anum_dead_letter_token, lease);
 	if (*queue == NULL || lease->token != item->token)
 		return ITEM_LOST;
-	return check_item(item, *queue);
+	return check_late_finish_allowed(item, *queue);
 }
 
 /* Complete a dead job, removing its dead letter. */

@@ -207,7 +207,7 @@ lease_result_too_large(const Lease *lease, const LeaseItem *item)
  * for a nonexistent token.
  */
 bool
-lease_item_allowed(const LeaseItem *item, int32 queue_id)
+lease_user_may_finish_jobs(const LeaseItem *item, int32 queue_id)
 {
 	return item->skip_privilege_check || privileges_held_on_queue_id(queue_id, PRIVILEGE_CONSUME);
 }
@@ -218,7 +218,7 @@ lease_item_allowed(const LeaseItem *item, int32 queue_id)
  * queue.
  */
 static void
-match_items(LeaseEntry *entry, bool found)
+match_items_to_lease_jobs(LeaseEntry *entry, bool found)
 {
 	entry->matched_mask = 0;
 	for (int i = 0; i < entry->nitems; i++)
@@ -227,7 +227,7 @@ match_items(LeaseEntry *entry, bool found)
 
 		item->status = ITEM_LOST;
 		if (!found || (i > 0 && entry->items[i - 1]->job_id == item->job_id) ||
-			!lease_item_allowed(item, entry->lease.queue_id))
+			!lease_user_may_finish_jobs(item, entry->lease.queue_id))
 			continue;
 		item->position = lease_job_position(&entry->lease, item->job_id);
 		if (item->position >= 0)
@@ -298,7 +298,7 @@ acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool
 		TM_Result result = TM_Ok;
 
 		store_release_snapshot(snapshot);
-		match_items(entry, found);
+		match_items_to_lease_jobs(entry, found);
 		if (!found || lease_count_matched_items(entry) == 0)
 			return;
 		DEBUG_POINT("lease-found");
@@ -327,7 +327,7 @@ acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool
 			return;
 		if (result != TM_Updated)
 		{
-			match_items(entry, false);
+			match_items_to_lease_jobs(entry, false);
 			return;
 		}
 		CHECK_FOR_INTERRUPTS();

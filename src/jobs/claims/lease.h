@@ -88,7 +88,7 @@ extern bool lease_lock_item_job(LeaseList *list, StoreTable *job_table, const Le
 extern void lease_delete_empty(LeaseList *list, StoreTable *job_table);
 extern void lease_list_close(LeaseList *list);
 extern void lease_list_open(LeaseList *list, LeaseItem *items, int n);
-extern bool lease_item_allowed(const LeaseItem *item, int32 queue_id);
+extern bool lease_user_may_finish_jobs(const LeaseItem *item, int32 queue_id);
 extern bool lease_result_too_large(const Lease *lease, const LeaseItem *item);
 extern int lease_count_matched_items(const LeaseEntry *entry);
 extern int lease_job_position(const Lease *lease, int64 job_id);

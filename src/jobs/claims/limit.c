@@ -61,7 +61,7 @@ typedef struct LimitUsage
 
 /* Sum the counters of all queues that share the limit. The caller must hold limit_lock. */
 static LimitUsage
-get_usage_locked(QueueInfo *queue)
+get_limit_usage_locked(QueueInfo *queue)
 {
 	LimitUsage usage = {.is_exact = true};
 	QueueSlot *slot;
@@ -83,14 +83,14 @@ get_usage_locked(QueueInfo *queue)
 	return usage;
 }
 
-/* Like get_usage_locked(), but acquires limit_lock itself. */
+/* Like get_limit_usage_locked(), but acquires limit_lock itself. */
 static LimitUsage
-get_usage(QueueInfo *queue)
+get_limit_usage(QueueInfo *queue)
 {
 	LimitUsage usage;
 
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	usage = get_usage_locked(queue);
+	usage = get_limit_usage_locked(queue);
 	LWLockRelease(&jobq_shared->limit_lock);
 	return usage;
 }
@@ -206,7 +206,7 @@ reserve_within_concurrency(QueueInfo *queue, int nrequested)
 	if (queue->slot == NULL)
 		reservation = make_reservation(queue, nrequested);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
-	usage = get_usage_locked(queue);
+	usage = get_limit_usage_locked(queue);
 	/*
 	 * For our own transaction, count jobs claimed minus jobs finished, rather than the reservation.
 	 * However, don't reuse the capacity we have freed if other queues are waiting for it, or we
@@ -279,7 +279,7 @@ limit_has_capacity(QueueInfo *queue)
 	}
 	if (queue->concurrency == 0 || queue->slot == NULL)
 		return true;
-	usage = get_usage(queue);
+	usage = get_limit_usage(queue);
 	queue->limit_has_reservations = usage.nreserved > 0;
 	return !usage.is_exact || usage.nactive + usage.nreserved < queue->concurrency;
 }
@@ -316,5 +316,6 @@ limit_stable_next_start_time(QueueInfo *queue)
 {
 	TimestampTz next_start = limit_has_capacity(queue) ? DT_NOBEGIN : limit_next_start_time(queue);
 
-	return rate_limit_enabled(queue) && get_usage(queue).nreserved != 0 ? DT_NOBEGIN : next_start;
+	return rate_limit_enabled(queue) && get_limit_usage(queue).nreserved != 0 ? DT_NOBEGIN
+																			  : next_start;
 }

@@ -65,7 +65,7 @@ typedef struct DeferredRateChange
 	int64 new_cost;       /* cost to charge instead */
 	bool already_charged; /* a test transaction applied the charge immediately */
 	bool clears_debt;
-	RateWatermark saved_times[NUM_RATES]; /* watermarks we saved; used_until is 0 if none */
+	RateWatermark saved_watermarks[NUM_RATES]; /* watermarks we saved; used_until is 0 if none */
 } DeferredRateChange;
 
 DeferredList rate_changes = {NULL, sizeof(DeferredRateChange), 0, 0};
@@ -186,7 +186,7 @@ insert_rate_row(const QueueInfo *queue, RateKind kind, const RateWatermark *time
  * precedence over the saved rows, which may overstate it. The caller must hold limit_lock.
  */
 static bool
-is_loaded(const QueueInfo *queue, RateKind kind)
+rate_usage_is_loaded(const QueueInfo *queue, RateKind kind)
 {
 	QueueSlot *slot;
 
@@ -231,7 +231,7 @@ rate_load_state(QueueInfo *queue)
 	spi_end(&scope);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 	for (RateKind r = 0; r < NUM_RATES; r++)
-		if (!is_loaded(queue, r))
+		if (!rate_usage_is_loaded(queue, r))
 			slot->rates[r].current = saved[r];
 	/* On a standby, the saved rows can keep changing until promotion, so reload every time. */
 	slot->rates_loaded = !RecoveryInProgress();
@@ -392,7 +392,7 @@ persist_debt(QueueInfo *queue, int64 extra_cost)
 		/* The charge stands even if we roll back, so ask the scheduler to save it too. */
 		shmem_request_task(installation_db_slot(), TASK_SAVE_RATES, now + SAVE_MARGIN_USECS);
 		insert_rate_row(queue, r, &time);
-		add_rate_change(queue)->saved_times[r] = time;
+		add_rate_change(queue)->saved_watermarks[r] = time;
 		inserted = true;
 	}
 	return inserted;
@@ -472,7 +472,7 @@ rate_adjust_cost(QueueInfo *queue, int64 old_cost, int64 cost)
  * The caller must hold limit_lock.
  */
 static bool
-is_overdrawn(const QueueInfo *queue, RateKind kind)
+rate_is_overdrawn(const QueueInfo *queue, RateKind kind)
 {
 	const RateLimit *rate = &queue->rates[kind];
 	/*
@@ -502,7 +502,7 @@ clear_debt(DbSlot *db, const QueueInfo *queue)
 	{
 		QueueSlot *slot;
 
-		if (!is_overdrawn(queue, r))
+		if (!rate_is_overdrawn(queue, r))
 			continue;
 		write_debt(queue, r, queue->rates[r].burst - 1, clock_now());
 		for (int i = 0; (slot = next_slot_sharing_rate(queue, r, &i)) != NULL;)
@@ -527,7 +527,7 @@ rate_clear_debt(QueueInfo *queue)
 		return;
 	rate_load_state(queue);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	overdrawn = is_overdrawn(queue, RATE_PER_QUEUE) || is_overdrawn(queue, RATE_SHARED);
+	overdrawn = rate_is_overdrawn(queue, RATE_PER_QUEUE) || rate_is_overdrawn(queue, RATE_SHARED);
 	LWLockRelease(&jobq_shared->limit_lock);
 	if (overdrawn && xact_is_test)
 		clear_debt(installation_db_slot(), queue);
@@ -604,8 +604,8 @@ apply_rate_change(const DeferredRateChange *change)
 	{
 		LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 		for (RateKind r = 0; r < NUM_RATES; r++)
-			if (change->saved_times[r].used_until != 0)
-				slot->rates[r].persisted = change->saved_times[r];
+			if (change->saved_watermarks[r].used_until != 0)
+				slot->rates[r].persisted = change->saved_watermarks[r];
 		LWLockRelease(&jobq_shared->limit_lock);
 		return;
 	}

@@ -108,7 +108,7 @@ void
 suspect_quota_consume(SuspectQuota *quota, int crashes)
 {
 	quota->remaining -= quota_needed(crashes);
-	quota->claimed_any = true;
+	quota->claimed_suspect = true;
 }
 
 /* Release the worker's lock unless we claimed a suspect, since the session may be about to wait. */
@@ -117,7 +117,7 @@ suspect_quota_end(SuspectQuota *quota)
 {
 	LOCKTAG tag;
 
-	if (!quota->worker_locked || quota->claimed_any)
+	if (!quota->worker_locked || quota->claimed_suspect)
 		return;
 	set_lock_tag(&tag, suspect_worker_hash(quota->worker));
 	(void) LockRelease(&tag, ExclusiveLock, false);

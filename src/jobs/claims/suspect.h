@@ -13,7 +13,7 @@ typedef struct SuspectQuota
 	const text *worker; /* worker name, or NULL if unnamed */
 	bool initialized;   /* are worker_locked and remaining valid? */
 	bool worker_locked;
-	bool claimed_any; /* have we claimed a suspect? */
+	bool claimed_suspect; /* have we claimed a suspect? */
 	int remaining;
 } SuspectQuota;
 

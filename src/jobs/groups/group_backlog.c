@@ -68,7 +68,7 @@ backlog_restore_job(QueueInfo *queue, const text *key, const BacklogRow *row)
 	store_backlog_fill(slot, row, id_allocate(installation_db_slot()));
 	store_insert(backlog, &slot, 1);
 	store_close(backlog);
-	xact_add_count(queue, backlog_counter(row), 1);
+	xact_add_to_counter(queue, backlog_counter(row), 1);
 	CommandCounterIncrement();
 }
 
@@ -244,7 +244,7 @@ backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priori
  * action.
  */
 bool
-backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row)
+backlog_unblock_group(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row)
 {
 	int i = group_action_find_ticket_return(queue->id, key);
 	GroupTicketReturn ticket_return;

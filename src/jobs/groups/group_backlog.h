@@ -13,7 +13,8 @@ extern void backlog_return_ticket(QueueInfo *queue, const text *key, int64 group
 								  const GroupTicketReturn *ticket_return);
 extern bool backlog_reacquire_ticket(QueueInfo *queue, GroupFilter group_filter, Ticket *ticket);
 extern bool backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priority);
-extern bool backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row);
+extern bool backlog_unblock_group(QueueInfo *queue, const text *key, int64 dead_job,
+								  BlockedGroup *row);
 extern void backlog_return_ticket_nowait(QueueInfo *queue, const text *key, const Ticket *ticket);
 extern void backlog_release_leases(QueueInfo *queue, const text *key, int64 group_id,
 								   int64 nleases);

@@ -211,7 +211,7 @@ postpone_join(GroupCommitEntry *group, const BacklogRow *row)
 					 .job_tid = row->job_tid};
 
 	group_ticket_delay(group->queue, &ticket, job_due_time(row));
-	xact_add_count(group->queue, COUNT_DELAYED, 1);
+	xact_add_to_counter(group->queue, COUNT_DELAYED, 1);
 }
 
 /* Assign the job a group_seq and append it to the backlog. */
@@ -353,7 +353,7 @@ ticket_priority_is_stale(GroupCommitState *state, GroupCommitEntry *group)
  * a row in jobq_internal.delayed.
  */
 static void
-defer_to_scheduler(GroupCommitState *state, GroupCommitEntry *group)
+defer_ticket_update(GroupCommitState *state, GroupCommitEntry *group)
 {
 	TimestampTz due =
 		state->is_scheduler ? group_ticket_retry_time(group->blocked_since) : clock_now();
@@ -381,7 +381,7 @@ defer_to_scheduler(GroupCommitState *state, GroupCommitEntry *group)
 
 /* Apply one group's actions. For a new group, the caller inserts the first ticket. */
 static void
-write_group(GroupCommitState *state, GroupCommitEntry *group)
+write_group_changes(GroupCommitState *state, GroupCommitEntry *group)
 {
 	GroupHeads added;
 
@@ -419,7 +419,7 @@ write_group(GroupCommitState *state, GroupCommitEntry *group)
 		reconcile_ordered_group(state, group);
 	else if (group->existed && (group->lock_level != GROUP_LOCK_NONE ||
 								(group->backlog_changed && ticket_priority_is_stale(state, group))))
-		defer_to_scheduler(state, group);
+		defer_ticket_update(state, group);
 	group->added_heads = NULL;
 }
 
@@ -435,7 +435,7 @@ compare_by_first_action(const void *a, const void *b)
  * so that workers claim them in that order.
  */
 static void
-write_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
+write_all_group_changes(GroupCommitState *state, GroupCommitEntry *groups, int n)
 {
 	GroupCommitEntry **created =
 		MemoryContextAllocHuge(CurrentMemoryContext, n * sizeof(GroupCommitEntry *));
@@ -452,7 +452,7 @@ write_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 				(void) store_delete(state->job_group, &groups[i].tid, true);
 			continue;
 		}
-		write_group(state, &groups[i]);
+		write_group_changes(state, &groups[i]);
 		if (groups[i].created && groups[i].njoins > 0)
 			created[ncreated++] = &groups[i];
 	}
@@ -488,7 +488,7 @@ apply_group_actions(const int *order, int n, bool is_test)
 	CommandCounterIncrement();
 	store_release_snapshot(state->snapshot);
 	state->snapshot = store_get_snapshot();
-	write_groups(state, groups, ngroups);
+	write_all_group_changes(state, groups, ngroups);
 	group_ticket_finish_writes(state);
 	xact_call_end(true);
 	DEBUG_POINT("backlog-written");

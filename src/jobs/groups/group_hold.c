@@ -32,10 +32,10 @@ typedef struct GroupHold
 {
 	uint64 hash; /* hash key, computed from queue ID and group key */
 	int32 queue_id;
-	TransactionId blocker_xid; /* blocking transaction, or InvalidTransactionId if unknown */
-	TimestampTz held_since;    /* start of the hold, per GetCurrentTimestamp() */
-	TimestampTz due_cutoff;    /* jobs due at or before this time may join */
-	bool has_skipped_jobs;     /* if true, another pass is needed */
+	TransactionId blocker_xid;   /* blocking transaction, or InvalidTransactionId if unknown */
+	TimestampTz held_since;      /* start of the hold, per GetCurrentTimestamp() */
+	TimestampTz join_due_cutoff; /* jobs due at or before this time may join */
+	bool has_skipped_jobs;       /* if true, another pass is needed */
 } GroupHold;
 
 static HTAB *group_holds = NULL;
@@ -62,7 +62,7 @@ group_hold_add(int32 queue_id, const text *key, TransactionId blocker_xid)
 	hold->queue_id = queue_id;
 	hold->blocker_xid = blocker_xid;
 	hold->held_since = GetCurrentTimestamp();
-	hold->due_cutoff = DT_NOBEGIN;
+	hold->join_due_cutoff = DT_NOBEGIN;
 	hold->has_skipped_jobs = true;
 }
 
@@ -82,7 +82,7 @@ group_hold_check(int32 queue_id, const text *key, TimestampTz due)
 {
 	GroupHold *hold = group_holds_exist() ? find_hold(queue_id, key, HASH_FIND) : NULL;
 
-	if (hold == NULL || due <= hold->due_cutoff)
+	if (hold == NULL || due <= hold->join_due_cutoff)
 		return 0;
 	hold->has_skipped_jobs = true;
 	return hold->held_since;
@@ -110,7 +110,7 @@ group_holds_begin_pass(int32 queue_id)
 				? !TransactionIdIsInProgress(hold->blocker_xid)
 				: TimestampDifferenceExceeds(hold->held_since, GetCurrentTimestamp(),
 											 UNKNOWN_BLOCKER_HOLD_MS))
-			hold->due_cutoff = clock_now();
+			hold->join_due_cutoff = clock_now();
 	}
 }
 

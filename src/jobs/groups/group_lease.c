@@ -269,7 +269,7 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 	store_scan_end(&scan);
 	store_release_snapshot(snapshot);
 	if (n > 0)
-		xact_add_count(queue, COUNT_READY, -n);
+		xact_add_to_counter(queue, COUNT_READY, -n);
 	return n;
 }
 
@@ -296,7 +296,7 @@ group_lease_claim_ordered(GroupClaimState *claim, const Ticket *ticket, int capa
 	else if (turn.settings.weight > 1 && turn.settings.rate.usecs_per_unit == 0)
 	{
 		int used = (n + claim->group_batch - 1) / claim->group_batch;
-		int64 return_seq = group_turn_return_seq(turn.ticket.seq, turn.nturns - used);
+		int64 return_seq = group_turn_requeue_seq(turn.ticket.seq, turn.nturns - used);
 
 		for (int i = 0; i < n; i++)
 			jobs[i].return_seq = return_seq;
@@ -366,7 +366,7 @@ remove_blocked_ticket(StoreTable *table, QueueInfo *queue, const text *key, Bloc
 
 	if (store_delete(table, &row->tid, true) != TM_Ok)
 		return false;
-	xact_add_count(queue, COUNT_GROUPS_BLOCKED, -1);
+	xact_add_to_counter(queue, COUNT_GROUPS_BLOCKED, -1);
 	backlog_return_ticket(queue, key, row->group_id, &ticket_return);
 	return true;
 }
@@ -384,7 +384,7 @@ group_lease_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGr
 	StoreTable *table;
 	bool removed;
 
-	if (backlog_unblock(queue, key, dead_job, row))
+	if (backlog_unblock_group(queue, key, dead_job, row))
 		return true;
 	table = store_open(TABLE_BLOCKED_GROUP);
 	removed = find_blocked_ticket(table, queue, key, row) && row->blocked_by_dead_job &&
@@ -470,7 +470,7 @@ remove_group_ticket(JobTables *tables, QueueInfo *queue, const text *key, Snapsh
 	}
 	if (store_ticket_find_by_group(TABLE_READY, ready, snapshot, group_id, &ticket))
 	{
-		xact_preallocate();
+		xact_preallocate_lists();
 		if (!store_try_delete(ready, &ticket.tid, snapshot))
 			return JOB_REMOVE_BUSY;
 		xact_record_removed_ticket(queue, ticket.lane, ticket.priority, ticket.seq);
@@ -482,7 +482,7 @@ remove_group_ticket(JobTables *tables, QueueInfo *queue, const text *key, Snapsh
 	if (store_blocked_group_find(blocked, snapshot, group_id, &row) && !row.blocked_by_dead_job)
 		result = store_try_delete(blocked, &row.tid, snapshot) ? JOB_REMOVE_OK : JOB_REMOVE_BUSY;
 	if (result == JOB_REMOVE_OK)
-		xact_add_count(queue, COUNT_GROUPS_BLOCKED, -1);
+		xact_add_to_counter(queue, COUNT_GROUPS_BLOCKED, -1);
 	store_close(blocked);
 	return result;
 }
@@ -544,13 +544,13 @@ group_lease_claim_head(GroupReleaseState *release, JobTables *tables, QueueInfo 
 		group_lease_finish_release(release);
 		return JOB_REMOVE_BUSY;
 	}
-	xact_add_count(queue, backlog_counter(&row), -1);
+	xact_add_to_counter(queue, backlog_counter(&row), -1);
 	return JOB_REMOVE_OK;
 }
 
 /* Save the group key from a job's row. Must be called before finishing the job. */
 void
-group_lease_remember_key(GroupReleaseState *release, TupleTableSlot *job)
+group_lease_save_group_key(GroupReleaseState *release, TupleTableSlot *job)
 {
 	bool isnull;
 	Datum datum;
@@ -611,15 +611,15 @@ group_lease_requeue_job(GroupReleaseState *release, int position, TupleTableSlot
  * has on_retry => 'pass' and the failure used up an attempt. If the job is now dead, we block the
  * group and return FAIL_BLOCKED, unless the queue has on_dead => 'skip'.
  */
-FailResult
+JobFailResult
 group_lease_fail_job(GroupReleaseState *release, int position, TupleTableSlot *job,
 					 const JobAttempt *attempt, const JobFailure *failure)
 {
 	bool keeps_position = !release->queue->pass_on_retry || failure->is_free_attempt;
 	TimestampTz not_before = DT_NOBEGIN;
-	FailResult result;
+	JobFailResult result;
 
-	group_lease_remember_key(release, job);
+	group_lease_save_group_key(release, job);
 	result = transition_fail(release->tables, release->queue, job, attempt, failure,
 							 keeps_position ? &not_before : NULL);
 	if (result == FAIL_RETRY && keeps_position)
@@ -642,8 +642,8 @@ bool
 group_lease_return_unstarted(GroupReleaseState *release, int position, TupleTableSlot *job,
 							 const JobAttempt *attempt)
 {
-	group_lease_remember_key(release, job);
-	if (outgoing_job_check(release->tables->job, release->lease, position, job))
+	group_lease_save_group_key(release, job);
+	if (job_is_outgoing(release->tables->job, release->lease, position, job))
 	{
 		JobAttempt unstarted = *attempt;
 
@@ -678,9 +678,9 @@ group_lease_finish_release(GroupReleaseState *release)
 		return;
 	}
 	if (written)
-		xact_add_count(release->queue, COUNT_GROUPS_LEASED, -1);
+		xact_add_to_counter(release->queue, COUNT_GROUPS_LEASED, -1);
 	if (written && release->lease->draining)
-		xact_add_count(release->queue, COUNT_GROUPS_MIGRATING, -1);
+		xact_add_to_counter(release->queue, COUNT_GROUPS_MIGRATING, -1);
 	if (release->key)
 		backlog_return_ticket(release->queue, release->key, release->lease->group_id,
 							  &release->ticket_return);

@@ -87,10 +87,10 @@ extern void group_lease_begin_release(GroupReleaseState *release, JobTables *tab
 extern JobRemoveResult group_lease_claim_head(GroupReleaseState *release, JobTables *tables,
 											  QueueInfo *queue, Snapshot snapshot,
 											  TupleTableSlot *job);
-extern void group_lease_remember_key(GroupReleaseState *release, TupleTableSlot *job);
-extern FailResult group_lease_fail_job(GroupReleaseState *release, int position,
-									   TupleTableSlot *job, const JobAttempt *attempt,
-									   const JobFailure *failure);
+extern void group_lease_save_group_key(GroupReleaseState *release, TupleTableSlot *job);
+extern JobFailResult group_lease_fail_job(GroupReleaseState *release, int position,
+										  TupleTableSlot *job, const JobAttempt *attempt,
+										  const JobFailure *failure);
 extern bool group_lease_return_unstarted(GroupReleaseState *release, int position,
 										 TupleTableSlot *job, const JobAttempt *attempt);
 extern void group_lease_requeue_job(GroupReleaseState *release, int position, TupleTableSlot *job,

@@ -116,7 +116,7 @@ find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, Transacti
 		group->id = id_allocate(installation_db_slot());
 		group->tid = store_group_insert(state->job_group, group->id, group->queue_id, group->key);
 		group->created = group->locked = true;
-		xact_add_count(group->queue, COUNT_GROUPS, 1);
+		xact_add_to_counter(group->queue, COUNT_GROUPS, 1);
 	}
 	else if (group->existed && group->njoins > 0 && !state->is_test)
 		group_joins_publish(group->queue_id, group->id);
@@ -225,8 +225,8 @@ group_get_seq_bound(int32 queue_id, int64 group_id)
 }
 
 /*
- * Prepare to search for the first job of a group we have locked: set may_close and seq_bound, and
- * take a new snapshot. Never waits.
+ * Prepare to search for the first job of a group we have locked: set may_close_group and seq_bound,
+ * and take a new snapshot. Never waits.
  */
 void
 group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group)
@@ -237,12 +237,14 @@ group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group)
 
 	/* Check for concurrent producers first, to avoid needlessly locking a busy group. */
 	group->blocked_since = group_joins_lookup(group->queue_id, group->id).oldest_started_at;
-	group->may_close = group->blocked_since == 0 &&
-					   LockAcquire(&guard, GUARD_MODE_CLOSE, false, true) != LOCKACQUIRE_NOT_AVAIL;
-	if (group->may_close && group_joins_lookup(group->queue_id, group->id).oldest_started_at != 0)
+	group->may_close_group =
+		group->blocked_since == 0 &&
+		LockAcquire(&guard, GUARD_MODE_CLOSE, false, true) != LOCKACQUIRE_NOT_AVAIL;
+	if (group->may_close_group &&
+		group_joins_lookup(group->queue_id, group->id).oldest_started_at != 0)
 		group_lock_end_reconcile(group);
 	group->seq_bound =
-		group->may_close ? PG_INT64_MAX : group_get_seq_bound(group->queue_id, group->id);
+		group->may_close_group ? PG_INT64_MAX : group_get_seq_bound(group->queue_id, group->id);
 	group->have_head =
 		group->have_head && group_seq_is_before(group->head.group_seq, group->seq_bound);
 	store_release_snapshot(state->snapshot);
@@ -257,7 +259,7 @@ group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group)
 bool
 group_lock_block_joins(GroupCommitState *state, GroupCommitEntry *group)
 {
-	return group->may_close && try_lock_group_row(state, group, LockTupleExclusive);
+	return group->may_close_group && try_lock_group_row(state, group, LockTupleExclusive);
 }
 
 /* Release the group's guard lock, if group_lock_begin_reconcile() acquired it. */
@@ -266,9 +268,9 @@ group_lock_end_reconcile(GroupCommitEntry *group)
 {
 	LOCKTAG guard = guard_lock_tag(group);
 
-	Assert(group->may_close == lock_held_by_me_compat(&guard, GUARD_MODE_CLOSE));
+	Assert(group->may_close_group == lock_held_by_me_compat(&guard, GUARD_MODE_CLOSE));
 
-	if (group->may_close)
+	if (group->may_close_group)
 		(void) LockRelease(&guard, GUARD_MODE_CLOSE, false);
-	group->may_close = false;
+	group->may_close_group = false;
 }

@@ -76,7 +76,7 @@ group_ticket_add_job(GroupCommitState *state, GroupCommitEntry *group, const Bac
 	group_ticket_update_head(group, row);
 	if (group->added_heads)
 		group_heads_add(group->added_heads, row->group_seq);
-	xact_add_count(group->queue, COUNT_READY, 1);
+	xact_add_to_counter(group->queue, COUNT_READY, 1);
 }
 
 /*
@@ -161,7 +161,7 @@ promote_head_if_due(GroupCommitState *state, GroupCommitEntry *group)
 		return head->not_before;
 	if (!store_try_delete(state->backlog, &head->tid, state->snapshot))
 		return clock_now() + LOCK_RETRY_DELAY_USECS;
-	xact_add_count(group->queue, backlog_counter(head), -1);
+	xact_add_to_counter(group->queue, backlog_counter(head), -1);
 	head->since = head->not_before;
 	head->not_before = 0;
 	head->suspended = false;
@@ -225,7 +225,7 @@ group_ticket_block(GroupCommitState *state, GroupCommitEntry *group,
 		event_emit_group(group->queue, EVENT_GROUP_BLOCKED, group->key, blocked->dead_job_id);
 	}
 	store_blocked_group_insert(store_ensure_open(&state->blocked_group, TABLE_BLOCKED_GROUP), &row);
-	xact_add_count(group->queue, COUNT_GROUPS_BLOCKED, 1);
+	xact_add_to_counter(group->queue, COUNT_GROUPS_BLOCKED, 1);
 }
 
 /* Insert the buffered tickets into jobq_internal.ready. */
@@ -326,15 +326,15 @@ group_ticket_close_group(GroupCommitState *state, GroupCommitEntry *group, int64
 {
 	Assert(group->locked);
 
-	if ((group->may_close || group->created) &&
+	if ((group->may_close_group || group->created) &&
 		store_can_lock(state->job_group, &group->tid, LEASE_EXCLUSIVE))
 	{
 		/* Pass wait = true, or store_delete() would mistake our own lock for a conflict. */
 		(void) store_delete(state->job_group, &group->tid, true);
-		xact_add_count(group->queue, COUNT_GROUPS, -1);
+		xact_add_to_counter(group->queue, COUNT_GROUPS, -1);
 		return true;
 	}
-	if (group->may_close)
+	if (group->may_close_group)
 		group->blocked_since = group_joins_request_lock(
 			group->id, store_get_blocking_xid(state->job_group, &group->tid, LEASE_EXCLUSIVE));
 	group_ticket_retry_later(state, group, from_group_seq);
@@ -370,7 +370,7 @@ group_ticket_remove(GroupCommitState *state, GroupCommitEntry *group, JobqTable 
 {
 	StoreTable *table = table_id == TABLE_READY ? state->ready : state->delayed;
 
-	xact_preallocate();
+	xact_preallocate_lists();
 	if (store_delete(table, &ticket->tid, false) != TM_Ok)
 	{
 		TimestampTz retry_at = clock_now() + LOCK_RETRY_DELAY_USECS;
@@ -400,7 +400,7 @@ group_ticket_remove_paused(GroupCommitState *state, GroupCommitEntry *group, Blo
 									  clock_now() + LOCK_RETRY_DELAY_USECS);
 		return false;
 	}
-	xact_add_count(group->queue, COUNT_GROUPS_BLOCKED, -1);
+	xact_add_to_counter(group->queue, COUNT_GROUPS_BLOCKED, -1);
 	return true;
 }
 

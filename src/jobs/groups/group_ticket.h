@@ -16,7 +16,7 @@ typedef struct GroupTicketReturn
 	bool clears_alarm;    /* call group_ticket_clear_alarm() for from_group_seq? */
 	int64 dead_job_id;    /* dead job that blocks the group, or 0 */
 	int64 dead_group_seq; /* the dead job's group_seq */
-	int64 return_seq;     /* from group_turn_return_seq(), or 0 for a new seq */
+	int64 return_seq;     /* from group_turn_requeue_seq(), or 0 for a new seq */
 	/*
 	 * For a parallel group, the number of leases ever started. If 0, the count in
 	 * jobq_internal.group_use is left unchanged.
@@ -66,12 +66,12 @@ typedef struct GroupCommitEntry
 
 	/* Set by group_lock.c: */
 	int64 id;
-	bool existed;        /* the group already had a job_group row, and hence a ticket */
-	bool created;        /* we inserted the job_group row */
-	ItemPointerData tid; /* TID of the job_group row */
-	bool locked;         /* we have locked or inserted the row */
-	bool may_close;      /* concurrent commits are locked out from adding jobs */
-	int64 seq_bound;     /* ignore jobs from here on; see group_get_seq_bound() */
+	bool existed;         /* the group already had a job_group row, and hence a ticket */
+	bool created;         /* we inserted the job_group row */
+	ItemPointerData tid;  /* TID of the job_group row */
+	bool locked;          /* we have locked or inserted the row */
+	bool may_close_group; /* concurrent commits are locked out from adding jobs */
+	int64 seq_bound;      /* ignore jobs from here on; see group_get_seq_bound() */
 	/* When another commit began blocking us, per GetCurrentTimestamp(), or 0 if it just began */
 	TimestampTz blocked_since;
 

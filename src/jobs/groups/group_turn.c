@@ -44,7 +44,7 @@ group_turns_left(int64 seq, int weight)
  * is the ticket's previous seq. turns_left must be less than JOBQ_MAX_WEIGHT.
  */
 int64
-group_turn_return_seq(int64 seq, int turns_left)
+group_turn_requeue_seq(int64 seq, int turns_left)
 {
 	int64 round_end_seq = seq < 0 ? (seq - WEIGHTED_SEQ_BASE) / TURN_MODULUS : 0;
 
@@ -52,7 +52,7 @@ group_turn_return_seq(int64 seq, int turns_left)
 						  : round_end_seq;
 }
 
-/* Assign the seq for a ticket being put back. return_seq is from group_turn_return_seq(), or 0. */
+/* Assign the seq for a ticket being put back. return_seq is from group_turn_requeue_seq(), or 0. */
 int64
 group_turn_assign_seq(int64 return_seq)
 {

@@ -27,7 +27,7 @@ typedef struct HeldGroup
 {
 	GroupTurn turn;
 	int next_priority; /* the group's next priority, or PG_INT32_MAX if none */
-	int64 return_seq;  /* see group_turn_return_seq() */
+	int64 return_seq;  /* see group_turn_requeue_seq() */
 } HeldGroup;
 
 static HeldGroup *
@@ -55,7 +55,7 @@ group_has_capacity(const GroupTurn *turn)
 
 /* Can another job be claimed with this ticket, without reconciling the group first? */
 static bool
-can_continue(const GroupTurn *turn)
+can_claim_next_group_job(const GroupTurn *turn)
 {
 	return turn->has_next_job && turn->key && group_has_capacity(turn);
 }
@@ -75,7 +75,7 @@ claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *
 	turn->ticket.leases += leases;
 	if (n > 0)
 		turn->ticket.from_group_seq = jobs[n - 1].group_seq + 1;
-	if (!can_continue(turn))
+	if (!can_claim_next_group_job(turn))
 	{
 		/*
 		 * The group's jobs at its next priority won't have a ticket until we commit. Keep this
@@ -90,7 +90,7 @@ claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *
 		return n;
 	}
 	group->return_seq =
-		group_turn_return_seq(turn->ticket.seq, (turn->nturns - leases) % turn->settings.weight);
+		group_turn_requeue_seq(turn->ticket.seq, (turn->nturns - leases) % turn->settings.weight);
 	turn->ticket.seq = 0; /* the next turn begins a new round */
 	state->held_groups = lappend(state->held_groups, group);
 	return n;

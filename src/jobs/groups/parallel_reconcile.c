@@ -45,7 +45,7 @@ skip_claimed_jobs(GroupHeads *heads, int64 from_group_seq)
  * snapshot, so they must not have been merged into "heads" yet.
  */
 static void
-find_head(GroupCommitState *state, GroupCommitEntry *group, GroupHeads *heads)
+find_backlog_head(GroupCommitState *state, GroupCommitEntry *group, GroupHeads *heads)
 {
 	BacklogRow row;
 	bool found = group_heads_find(heads, state->backlog, state->snapshot, group->id, PG_INT32_MAX,
@@ -99,14 +99,14 @@ remove_misplaced_ticket(GroupCommitState *state, GroupCommitEntry *group, GroupU
 
 	if (!group_ticket_find(state, group, &table_id, &ticket))
 	{
-		find_head(state, group, &usage->heads);
+		find_backlog_head(state, group, &usage->heads);
 		return store_blocked_group_find(
 				   store_ensure_open(&state->blocked_group, TABLE_BLOCKED_GROUP), state->snapshot,
 				   group->id, &blocked) &&
 			   group_ticket_remove_paused(state, group, &blocked, settings->paused);
 	}
 	skip_claimed_jobs(&usage->heads, ticket.from_group_seq);
-	find_head(state, group, &usage->heads);
+	find_backlog_head(state, group, &usage->heads);
 	if (table_id == TABLE_READY && group->have_head && group->head.priority == ticket.priority &&
 		!settings->paused && settings->cool_down_until == 0 &&
 		ticket.leases - usage->ended < settings->concurrency)
@@ -170,7 +170,7 @@ write_group_usage(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow 
 							   id_allocate(installation_db_slot()), usage);
 	/* A parked group is waiting for a lease to be released, so the metrics count it as leased. */
 	if ((usage && usage->parked) != old->parked)
-		xact_add_count(group->queue, COUNT_GROUPS_LEASED, old->parked ? -1 : 1);
+		xact_add_to_counter(group->queue, COUNT_GROUPS_LEASED, old->parked ? -1 : 1);
 }
 
 /*
@@ -209,7 +209,7 @@ parallel_reconcile_group(GroupCommitState *state, GroupCommitEntry *group)
 		group_lock_begin_reconcile(state, group);
 	}
 	if (has_ticket)
-		find_head(state, group, &usage.heads);
+		find_backlog_head(state, group, &usage.heads);
 	else if (check_ticket)
 		has_ticket = remove_misplaced_ticket(state, group, &usage, &settings);
 	group_heads_merge(&usage.heads, group->added_heads);

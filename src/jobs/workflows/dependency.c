@@ -240,7 +240,7 @@ dependency_watch_queue(QueueInfo *queue, bool wait)
 	xact_check_not_committing(); /* at pre-commit, we would end up waiting for ourselves */
 	/* Wait even if another transaction made the request first, as it may still be waiting. */
 	pg_memory_barrier();
-	wait_for_commits(&slot->num_finish_commits);
+	wait_for_enqueue_commits(&slot->num_finish_commits);
 	pg_atomic_fetch_add_u32(&installation_db_slot()->watch_generation, 1);
 	/* This is a no-op if the slot has since been reassigned to another queue. */
 	(void) pg_atomic_compare_exchange_u32(&slot->watch_state, &expected, WATCH_ACTIVE);

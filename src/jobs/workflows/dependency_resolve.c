@@ -119,17 +119,17 @@ typedef struct UnverifiedDependency
 /* A job that is, or was, waiting for dependencies */
 typedef struct DependentJob
 {
-	int64 id;               /* hash key */
-	int64 scan_start_id;    /* dependency ID at which to start scanning the job's rows */
-	int nunprocessed;       /* rows skipped in this round because we lack the lock */
-	AfterDeadPolicy policy; /* see get_after_dead_policy() */
-	bool policy_valid;      /* has policy been fetched in this round? */
-	bool needs_exclusive;   /* the job must be locked exclusively */
-	bool stopped_waiting;   /* no longer pending, so delete all its dependency rows */
-	bool row_replaced;      /* we have replaced one of its dependency rows */
-	bool batch_closed;      /* the job is a batch that was closed */
-	bool member_added;      /* the job is a batch with a new member, so it must still be pending */
-	bool lock_failed;       /* see defer_busy_jobs() */
+	int64 id;                  /* hash key */
+	int64 scan_start_id;       /* dependency ID at which to start scanning the job's rows */
+	int nunprocessed;          /* rows skipped in this round because we lack the lock */
+	AfterDeadPolicy policy;    /* see get_after_dead_policy() */
+	bool policy_valid;         /* has policy been fetched in this round? */
+	bool needs_exclusive_lock; /* the job must be locked exclusively */
+	bool stopped_waiting;      /* no longer pending, so delete all its dependency rows */
+	bool row_replaced;         /* we have replaced one of its dependency rows */
+	bool batch_closed;         /* the job is a batch that was closed */
+	bool member_added; /* the job is a batch with a new member, so it must still be pending */
+	bool lock_failed;  /* see defer_busy_jobs() */
 } DependentJob;
 
 SchedulerResolveState scheduler_resolve_state;
@@ -145,17 +145,17 @@ typedef struct ResolveState
 	HTAB *dependents;
 	HTAB *unverified;
 	List *parents;
-	HTAB *members;       /* VisitedMember entries; NULL if parents is empty */
-	int next_action;     /* index of the next dependency action to collect */
-	int nchanged;        /* number of rows changed so far */
-	int nunprocessed;    /* number of rows postponed to the next round */
-	int ndeferred;       /* number of rows written for resolve_dependents.c */
-	int64 nvisits;       /* see MAX_JOB_VISITS */
-	JobLockSet locks;    /* locks for the current round */
-	bool unlimited;      /* ignore the work limits */
-	bool defer_all;      /* see MAX_GROUP_ACTIONS */
-	bool skipped_locked; /* see defer_busy_jobs() */
-	bool converged;      /* true if no further round is needed */
+	HTAB *members;         /* VisitedMember entries; NULL if parents is empty */
+	int next_action_index; /* index of the next dependency action to collect */
+	int nchanged;          /* number of rows changed so far */
+	int nunprocessed;      /* number of rows postponed to the next round */
+	int ndeferred;         /* number of rows written for resolve_dependents.c */
+	int64 nvisits;         /* see MAX_JOB_VISITS */
+	JobLockSet locks;      /* locks for the current round */
+	bool unlimited;        /* ignore the work limits */
+	bool defer_all;        /* see MAX_GROUP_ACTIONS */
+	bool skipped_locked;   /* see defer_busy_jobs() */
+	bool converged;        /* true if no further round is needed */
 	JobTables tables;
 	StoreTable *dependency;
 	StoreTable *member;
@@ -176,7 +176,7 @@ create_job_hash(const char *name, Size entrysize)
 
 /* Do we hold the job's lock? Any mode will do, unless "exclusively" is true. */
 static bool
-has_lock(const ResolveState *state, int64 id, bool exclusively)
+holds_job_lock(const ResolveState *state, int64 id, bool exclusively)
 {
 	return job_locks_cover(&state->locks, id, exclusively ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
 }
@@ -199,7 +199,7 @@ get_dependent(ResolveState *state, int64 id)
 
 /* May we do more work, given the amount done so far and its limit? */
 static bool
-within_limit(const ResolveState *state, int64 amount, int64 limit)
+within_work_limit(const ResolveState *state, int64 amount, int64 limit)
 {
 	return state->unlimited || (amount < limit && !state->defer_all);
 }
@@ -208,7 +208,7 @@ within_limit(const ResolveState *state, int64 amount, int64 limit)
 static bool
 can_track_dependent(ResolveState *state, int64 id)
 {
-	return within_limit(state, hash_get_num_entries(state->dependents), MAX_DEPENDENTS) ||
+	return within_work_limit(state, hash_get_num_entries(state->dependents), MAX_DEPENDENTS) ||
 		   hash_search(state->dependents, &id, HASH_FIND, NULL) != NULL;
 }
 
@@ -237,7 +237,7 @@ defer_resolution(ResolveState *state, int64 id, int64 from_job)
 
 /* Like defer_resolution(), but for a dependency that may or may not have finished. */
 static void
-defer_unverified(ResolveState *state, int64 id, int64 from_job)
+defer_unverified_dependency(ResolveState *state, int64 id, int64 from_job)
 {
 	Snapshot snapshot = store_get_snapshot();
 
@@ -278,8 +278,8 @@ static void
 collect_finished_job(ResolveState *state, DependencyAction *action)
 {
 	QueueInfo *queue = queue_by_id(action->queue_id);
-	bool resolve_now = within_limit(state, finished_jobs.nitems, MAX_FINISHED_JOBS) &&
-					   within_limit(state, state->nvisits, MAX_JOB_VISITS);
+	bool resolve_now = within_work_limit(state, finished_jobs.nitems, MAX_FINISHED_JOBS) &&
+					   within_work_limit(state, state->nvisits, MAX_JOB_VISITS);
 	bool may_lose_outcome = queue == NULL || action->short_retention || dependency_history_deleted;
 	/*
 	 * Save the outcome if another transaction may need to look it up. Deletions needn't be saved,
@@ -297,7 +297,7 @@ collect_finished_job(ResolveState *state, DependencyAction *action)
 											  .min_dependent_id = FIRST_JOB_ID,
 											  .action_index = save_outcome || action->outcome_saved
 																  ? -1
-																  : state->next_action,
+																  : state->next_action_index,
 											  .outcome = action->outcome,
 											  .dead_command_id = action->dead_command_id,
 											  .revive_seq = -1,
@@ -315,10 +315,10 @@ collect_finished_job(ResolveState *state, DependencyAction *action)
  * of a commit that finished or referenced the job without locking it.
  */
 static void
-collect_unverified(ResolveState *state, const DependencyAction *action)
+collect_unverified_dependency(ResolveState *state, const DependencyAction *action)
 {
 	bool has_capacity =
-		within_limit(state, hash_get_num_entries(state->unverified), MAX_UNVERIFIED_JOBS);
+		within_work_limit(state, hash_get_num_entries(state->unverified), MAX_UNVERIFIED_JOBS);
 	JobLockMode mode =
 		action->kind == DEP_ACTION_ADD_DEPENDENT ? JOB_LOCK_REFERENCE : JOB_LOCK_EXCLUSIVE;
 	bool found;
@@ -330,7 +330,7 @@ collect_unverified(ResolveState *state, const DependencyAction *action)
 		(unverified == NULL || !found || action->job_id < unverified->min_dependent_id))
 		outcome_ignore_earlier_failures(action->other_job_id, action->job_id);
 	if (unverified == NULL)
-		defer_unverified(state, action->other_job_id, action->job_id);
+		defer_unverified_dependency(state, action->other_job_id, action->job_id);
 	else if (found)
 	{
 		unverified->min_dependent_id = Min(unverified->min_dependent_id, action->job_id);
@@ -375,7 +375,7 @@ collect_dependent(ResolveState *state, const DependencyAction *action)
 	dependent->stopped_waiting |= action->kind == DEP_ACTION_STOP_WAITING;
 	dependent->member_added |= action->kind == DEP_ACTION_ADD_MEMBER;
 	dependent->batch_closed |= action->kind == DEP_ACTION_CLOSE_BATCH;
-	dependent->needs_exclusive |= dependent->stopped_waiting || dependent->batch_closed;
+	dependent->needs_exclusive_lock |= dependent->stopped_waiting || dependent->batch_closed;
 }
 
 /* Call dependency_defer_cancel(), and ask the scheduler to carry out the cancellation. */
@@ -413,13 +413,13 @@ collect_actions(ResolveState *state)
 	int32 queue_id = 0;
 	bool watched = false;
 
-	for (; state->next_action < dependency_actions.nitems; state->next_action++)
+	for (; state->next_action_index < dependency_actions.nitems; state->next_action_index++)
 	{
-		DependencyAction *action = DEPENDENCY_ACTION(state->next_action);
+		DependencyAction *action = DEPENDENCY_ACTION(state->next_action_index);
 
 		CHECK_FOR_INTERRUPTS();
 		if (action->kind == DEP_ACTION_ADD_DEPENDENT || action->kind == DEP_ACTION_VERIFY_OUTCOME)
-			collect_unverified(state, action);
+			collect_unverified_dependency(state, action);
 		else if (action->kind == DEP_ACTION_CANCEL_MEMBERS)
 			collect_cancelled_parent(state, action);
 		else if (action->kind == DEP_ACTION_JOB_FINISHED)
@@ -440,7 +440,7 @@ collect_actions(ResolveState *state)
  * counts the jobq_internal.member rows read in this round.
  */
 static void
-cancel_parent_members(ResolveState *state, CancelledParent *parent, int *rows)
+cancel_members_of_parent(ResolveState *state, CancelledParent *parent, int *rows)
 {
 	StoreTable *member = store_open_read(TABLE_MEMBER);
 	Snapshot snapshot = store_get_snapshot();
@@ -487,7 +487,7 @@ collect_actions_and_cancel(ResolveState *state)
 	collect_actions(state);
 	for (int i = 0; i < list_length(state->parents); i++)
 	{
-		cancel_parent_members(state, list_nth(state->parents, i), &rows);
+		cancel_members_of_parent(state, list_nth(state->parents, i), &rows);
 		collect_actions(state);
 	}
 }
@@ -504,7 +504,7 @@ defer_remaining_work(ResolveState *state)
 		const CancelledParent *parent = list_nth(state->parents, i);
 
 		/* Without the lock, we could miss a new member. Have the scheduler lock and rescan. */
-		if (parent->may_be_batch && !has_lock(state, parent->id, true))
+		if (parent->may_be_batch && !holds_job_lock(state, parent->id, true))
 			insert_unresolved_row(state, parent->id, 0, parent->cancel_seq);
 		if (parent->resume_id != 0)
 			defer_cancellation(parent->id, parent->resume_id, parent->cancel_seq);
@@ -529,7 +529,7 @@ build_lock_set(ResolveState *state)
 	while ((dependent = hash_seq_search(&seq)) != NULL)
 		if (!dependent->lock_failed)
 			job_locks_add(&state->locks, dependent->id,
-						  dependent->needs_exclusive ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
+						  dependent->needs_exclusive_lock ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
 }
 
 /*
@@ -563,7 +563,7 @@ defer_busy_jobs(ResolveState *state)
 		if (job_locks_cover(&state->locks, unverified->id, unverified->lock_mode))
 			continue;
 		if (!unverified->has_finished)
-			defer_unverified(state, unverified->id, unverified->min_dependent_id);
+			defer_unverified_dependency(state, unverified->id, unverified->min_dependent_id);
 		(void) hash_search(state->unverified, &unverified->id, HASH_REMOVE, NULL);
 	}
 	hash_seq_init(&seq, state->dependents);
@@ -571,7 +571,8 @@ defer_busy_jobs(ResolveState *state)
 	{
 		/* The scheduler never adds to or closes a batch. */
 		Assert(!dependent->member_added && !dependent->batch_closed);
-		if (dependent->lock_failed || has_lock(state, dependent->id, dependent->needs_exclusive))
+		if (dependent->lock_failed ||
+			holds_job_lock(state, dependent->id, dependent->needs_exclusive_lock))
 			continue;
 		dependent->lock_failed = true;
 		defer_resolution(state, dependent->id, 0);
@@ -691,7 +692,7 @@ apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const Depende
 	JobOutcome outcome = finished->outcome;
 	AfterDeadPolicy policy;
 
-	Assert(has_lock(state, dependent->id, false));
+	Assert(holds_job_lock(state, dependent->id, false));
 
 	/*
 	 * If the dependency was dead for a time and this row never recorded that, treat it as dead
@@ -743,7 +744,7 @@ process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *f
 		state->converged = false;
 	if (finished->action_index >= 0)
 	{
-		if (!store_is_referenced(state->member, state->snapshot, finished->id))
+		if (!store_job_is_referenced(state->member, state->snapshot, finished->id))
 			return;
 		outcome_save(&state->lookup.outcome_table, DEPENDENCY_ACTION(finished->action_index));
 		finished->action_index = -1;
@@ -762,7 +763,7 @@ process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *f
 		if (finished->outcome == OUTCOME_NONE ? !missed_dead_outcome(state, finished, &row)
 											  : !row_needs_outcome(finished, &row, scan->slot))
 			continue;
-		if (!within_limit(state, state->nchanged + state->nunprocessed, MAX_ROWS_PER_COMMIT) ||
+		if (!within_work_limit(state, state->nchanged + state->nunprocessed, MAX_ROWS_PER_COMMIT) ||
 			!can_track_dependent(state, row.job_id))
 		{
 			if (finished->resume_id == 0)
@@ -775,7 +776,7 @@ process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *f
 			finished->resume_id = row.job_id;
 		if (dependent->stopped_waiting || dependent->lock_failed)
 			continue;
-		if (has_lock(state, dependent->id, false))
+		if (holds_job_lock(state, dependent->id, false))
 		{
 			apply_outcome_to_row(state, dependent, &row, finished);
 			state->nchanged++;
@@ -839,7 +840,7 @@ delete_job_dependencies(ResolveState *state, int64 id)
 		DependencyRow row;
 
 		CHECK_FOR_INTERRUPTS();
-		if (!within_limit(state, state->nchanged++, MAX_ROWS_PER_COMMIT))
+		if (!within_work_limit(state, state->nchanged++, MAX_ROWS_PER_COMMIT))
 		{
 			defer_resolution(state, id, 0);
 			break;
@@ -865,7 +866,7 @@ remove_pending_ticket(ResolveState *state, int64 id, QueueInfo **queue, Ticket *
 		scheduler_request_task(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
 		return false;
 	}
-	xact_add_count(*queue, ticket_counter(TABLE_DELAYED, ticket), -1);
+	xact_add_to_counter(*queue, ticket_counter(TABLE_DELAYED, ticket), -1);
 	return true;
 }
 
@@ -892,7 +893,7 @@ evaluate_dependent(ResolveState *state, DependentJob *dependent, Snapshot snapsh
 	StoreScan scan;
 	DependencyRow row;
 
-	Assert(has_lock(state, dependent->id, true));
+	Assert(holds_job_lock(state, dependent->id, true));
 
 	store_dependencies_scan(&scan, state->dependency, snapshot, dependent->id);
 	while (verdict != VERDICT_WAIT && store_scan_next(&scan))
@@ -913,7 +914,7 @@ evaluate_dependent(ResolveState *state, DependentJob *dependent, Snapshot snapsh
  * exclusively. This has to happen within a round, because finishing the job may require more locks.
  */
 static void
-cancel_by_policy(ResolveState *state, DependentJob *dependent)
+cancel_dependent_by_policy(ResolveState *state, DependentJob *dependent)
 {
 	QueueInfo *queue;
 	Ticket ticket;
@@ -921,7 +922,7 @@ cancel_by_policy(ResolveState *state, DependentJob *dependent)
 	Snapshot snapshot;
 	DependentVerdict verdict;
 
-	Assert(has_lock(state, dependent->id, true));
+	Assert(holds_job_lock(state, dependent->id, true));
 
 	if (get_after_dead_policy(state, dependent) != AFTER_DEAD_CANCEL)
 		return;
@@ -938,7 +939,7 @@ cancel_by_policy(ResolveState *state, DependentJob *dependent)
 
 /*
  * Check one dependent, and cancel it if its policy requires. If it may have no dependencies left,
- * set needs_exclusive, so that release_ready_dependents() can make the final decision under an
+ * set needs_exclusive_lock, so that release_ready_dependents() can make the final decision under an
  * exclusive lock.
  *
  * Raises 55000 if we have added a member to a batch that is no longer pending.
@@ -949,16 +950,16 @@ check_dependent(ResolveState *state, DependentJob *dependent)
 	QueueInfo *queue;
 	Ticket ticket;
 
-	if (!has_lock(state, dependent->id, dependent->needs_exclusive))
+	if (!holds_job_lock(state, dependent->id, dependent->needs_exclusive_lock))
 	{
 		/*
 		 * If the next round is going to delete the last blocking row, we'll need an exclusive lock.
 		 * Request it now to save a round.
 		 */
-		if (!dependent->needs_exclusive &&
+		if (!dependent->needs_exclusive_lock &&
 			!store_has_blocking_dependencies(state->dependency, dependent->id,
 											 dependent->scan_start_id, dependent->nunprocessed + 1))
-			dependent->needs_exclusive = true;
+			dependent->needs_exclusive_lock = true;
 		state->converged = false;
 		return;
 	}
@@ -969,15 +970,15 @@ check_dependent(ResolveState *state, DependentJob *dependent)
 						errmsg("batch " INT64_FORMAT " is no longer accepting jobs", dependent->id),
 						errhint("Add jobs before calling jobq.close_batch(), or from a job in the "
 								"batch that is still running.")));
-	if (!dependent->needs_exclusive &&
+	if (!dependent->needs_exclusive_lock &&
 		!store_has_blocking_dependencies(state->dependency, dependent->id, dependent->scan_start_id,
 										 1))
 	{
-		dependent->needs_exclusive = true;
-		state->converged = state->converged && has_lock(state, dependent->id, true);
+		dependent->needs_exclusive_lock = true;
+		state->converged = state->converged && holds_job_lock(state, dependent->id, true);
 	}
-	if (dependent->needs_exclusive && has_lock(state, dependent->id, true))
-		cancel_by_policy(state, dependent);
+	if (dependent->needs_exclusive_lock && holds_job_lock(state, dependent->id, true))
+		cancel_dependent_by_policy(state, dependent);
 }
 
 /*
@@ -1093,7 +1094,7 @@ release_ready_dependents(ResolveState *state)
 			delete_job_dependencies(state, dependent->id);
 		else if (dependent->batch_closed)
 			close_batch(state, dependent->id);
-		if (dependent->needs_exclusive && !dependent->stopped_waiting)
+		if (dependent->needs_exclusive_lock && !dependent->stopped_waiting)
 			ids[n++] = dependent->id;
 	}
 	store_release_snapshot(state->snapshot);
@@ -1118,7 +1119,7 @@ resolve_until_converged(ResolveState *state)
 		lock_jobs(state);
 		DEBUG_POINT("depend-locked");
 		run_resolve_round(state);
-		if (state->converged && state->next_action == dependency_actions.nitems)
+		if (state->converged && state->next_action_index == dependency_actions.nitems)
 			break;
 		job_locks_release(&state->locks);
 		DEBUG_POINT("depend-looked");

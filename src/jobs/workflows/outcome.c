@@ -182,8 +182,8 @@ outcome_record_dismissal(TupleTableSlot *dead)
 
 /* Record a finished job's outcome for its dependents. result and error may be NULL. */
 void
-outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, JobOutcome outcome,
-			   const Jsonb *result, const text *error)
+outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz now,
+							JobOutcome outcome, const Jsonb *result, const text *error)
 {
 	DependencyAction *action =
 		dependency_record_finished(queue, DatumGetInt64(slot_value(job, Anum_job_id)), outcome);
@@ -209,7 +209,7 @@ outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, JobOutcom
 		copy_result_to_action(action, job, result, error);
 }
 
-/* Like outcome_record(), but for a deleted job whose row isn't available. */
+/* Like outcome_record_finished_job(), but for a deleted job whose row isn't available. */
 void
 outcome_record_deletion(QueueInfo *queue, int64 job_id, bool was_dead)
 {
@@ -474,7 +474,7 @@ find_final_outcome(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 	 * for another 30 minutes, and the commit itself may then be slow without being detected as
 	 * hung.
 	 */
-	bool copy = !is_saved || lookup->force_copy ||
+	bool copy = !is_saved || lookup->force_outcome_copy ||
 				row.check_at < clock_now() + OUTCOME_RETENTION_USECS * 3 / 4;
 
 	if (store_finished_find(&lookup->finished_lookup, snapshot, job_id) != OUTCOME_NONE)
@@ -598,7 +598,7 @@ outcome_is_still_known(OutcomeLookup *lookup, int64 job_id, bool is_stale)
 void
 outcome_renew_referenced(bool prepare)
 {
-	OutcomeLookup lookup = {.force_copy = prepare};
+	OutcomeLookup lookup = {.force_outcome_copy = prepare};
 	TimestampTz now = clock_now();
 
 	for (int i = 0; i < referenced_jobs.nitems; i++)

@@ -19,10 +19,10 @@ typedef struct OutcomeLookup
 {
 	JobOutcome outcome; /* OUTCOME_NONE if the job is live */
 	int32 queue_id;
-	bool is_own_job; /* the job is live, and our transaction wrote its row */
-	OutcomeRow row;  /* the finished job's details; valid until the next lookup */
-	bool read_only;  /* option: don't save outcomes; the caller has already done so */
-	bool force_copy; /* option: save our own copy even if a row exists */
+	bool is_own_job;         /* the job is live, and our transaction wrote its row */
+	OutcomeRow row;          /* the finished job's details; valid until the next lookup */
+	bool read_only;          /* option: don't save outcomes; the caller has already done so */
+	bool force_outcome_copy; /* option: save our own copy even if a row exists */
 	StoreTable *job_table;
 	StoreTable *outcome_table;
 	FinishedJobLookup finished_lookup;
@@ -45,8 +45,8 @@ job_has_header(TupleTableSlot *job, int headers_column, const char *name)
 
 extern TimestampTz outcome_schedule_cleanup(TaskId task);
 extern void outcome_record_dismissal(TupleTableSlot *dead);
-extern void outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now,
-						   JobOutcome outcome, const Jsonb *result, const text *error);
+extern void outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz now,
+										JobOutcome outcome, const Jsonb *result, const text *error);
 extern void outcome_record_deletion(QueueInfo *queue, int64 job_id, bool was_dead);
 extern void outcome_update_error(TupleTableSlot *dead, const text *error);
 extern TimestampTz outcome_retain_until(DbSlot *db);

@@ -48,7 +48,7 @@ find_inbox(StoreTable *step, Snapshot snapshot, int64 job_id)
 
 /* Lock a job's inbox, and thereby its signals and waits, until end of transaction. May block. */
 void
-signals_lock(QueueInfo *queue, int64 job_id)
+signals_lock_inbox(QueueInfo *queue, int64 job_id)
 {
 	/* ON CONFLICT locks an existing row, and unlike SELECT, it takes no predicate lock. */
 	static SpiStatement lock = {
@@ -65,9 +65,9 @@ signals_lock(QueueInfo *queue, int64 job_id)
 	CommandCounterIncrement();
 }
 
-/* Like signals_lock(), but returns false instead of waiting. */
+/* Like signals_lock_inbox(), but returns false instead of waiting. */
 bool
-signals_try_lock(int64 job_id)
+signals_try_lock_inbox(int64 job_id)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_get_snapshot();
@@ -103,8 +103,9 @@ text_column_equals(TupleTableSlot *row, int attnum, const text *value)
 }
 
 /*
- * Append a signal for a job. The caller must have called signals_lock(). payload and unique_key may
- * be NULL. Returns false for a duplicate, and raises JQ003 if the job has too many signals.
+ * Append a signal for a job. The caller must have called signals_lock_inbox(). payload and
+ * unique_key may be NULL. Returns false for a duplicate, and raises JQ003 if the job has too many
+ * signals.
  */
 bool
 signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, text *unique_key,

@@ -30,8 +30,8 @@ typedef struct SignalWait
 	Jsonb *result; /* NULL if there is none */
 } SignalWait;
 
-extern void signals_lock(QueueInfo *queue, int64 job_id);
-extern bool signals_try_lock(int64 job_id);
+extern void signals_lock_inbox(QueueInfo *queue, int64 job_id);
+extern bool signals_try_lock_inbox(int64 job_id);
 extern bool signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload,
 						  text *unique_key, TimestampTz now);
 extern bool signal_matches_wait(const SignalWait *wait, const text *name, TimestampTz received_at);

@@ -133,7 +133,7 @@ find_lock_holders(StoreTable *job, StoreTable *leases, const Lease *lease, int p
 	store_ensure_read_slot(job);
 	if (store_lease_fetch_job(job, snapshot, lease, position, job->read_slot))
 	{
-		holders.we_hold_job = store_held_by_my_xact(job, job->read_slot, LEASE_EXCLUSIVE);
+		holders.we_hold_job = store_row_held_by_my_xact(job, job->read_slot, LEASE_EXCLUSIVE);
 		holders.job_xid =
 			store_get_blocking_xid(job, &job->read_slot->tts_tid, LEASE_NO_KEY_UPDATE);
 	}
@@ -146,12 +146,12 @@ find_lock_holders(StoreTable *job, StoreTable *leases, const Lease *lease, int p
 		{
 			ItemPointer tid = &scan.slot->tts_tid;
 
-			holders.we_hold_lease = store_held_by_my_xact(leases, scan.slot, LEASE_EXCLUSIVE);
+			holders.we_hold_lease = store_row_held_by_my_xact(leases, scan.slot, LEASE_EXCLUSIVE);
 			holders.lease_xid = store_get_blocking_xid(leases, tid, LEASE_NO_KEY_UPDATE);
 			holders.lease_exclusive =
 				TransactionIdIsValid(store_get_blocking_xid(leases, tid, LEASE_KEY_SHARE));
 			holders.is_sole_writer =
-				store_held_by_my_xact(leases, scan.slot, LEASE_NO_KEY_UPDATE) &&
+				store_row_held_by_my_xact(leases, scan.slot, LEASE_NO_KEY_UPDATE) &&
 				store_can_lock(leases, tid, LEASE_EXCLUSIVE);
 		}
 		store_scan_end(&scan);
