@@ -748,10 +748,11 @@ static inline bool
 store_lease_fetch_job(StoreTable *job, Snapshot snapshot, const Lease *lease, int position,
 					  TupleTableSlot *slot)
 {
-	ItemPointerData hint = lease->job_tids[position];
+	ItemPointerData hint;
 
 	Assert(position >= 0 && position < lease->njobs);
 
+	hint = lease->job_tids[position];
 	return store_job_fetch(job, snapshot, lease->job_ids[position], &hint, slot) &&
 		   !store_job_left_lease(slot, lease->token);
 }
