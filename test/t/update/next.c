@@ -17,8 +17,8 @@ PG_FUNCTION_INFO_V1(jobq_is_old);
 Datum
 jobq_is_old(PG_FUNCTION_ARGS)
 {
-	(void) call_check("is_old", CALL_READS);
-	PG_RETURN_BOOL(installation_is_old());
+	(void) check_call_allowed("is_old", CALL_READS);
+	PG_RETURN_BOOL(installation_is_previous_version());
 }
 
 /*
