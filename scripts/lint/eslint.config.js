@@ -52,7 +52,7 @@ module.exports = defineConfig([
 			'@typescript-eslint/prefer-promise-reject-errors': 'off',
 			'@typescript-eslint/restrict-template-expressions': [
 				'error',
-				{ allow: [{ from: 'file', name: 'Run' }] },
+				{ allow: [{ from: 'file', name: 'JobRun' }] },
 			],
 		},
 	},

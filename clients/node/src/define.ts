@@ -321,7 +321,8 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		);
 		if (unsupported !== undefined) {
 			throw new TypeError(
-				`cannot schedule job "${this.name}" because schedules do not support its ${unsupported} ` +
+				`cannot schedule job "${this.name}" because schedules do not ` +
+					`support its ${unsupported} ` +
 					'option: schedule a separate job that enqueues it',
 			);
 		}

@@ -64,7 +64,8 @@ function defineAction<Column extends string>(
 	const arrays = Object.values(allColumns).map(
 		(type, i) => `(SELECT $${i + 1}::text::${type}[])`,
 	);
-	const batch = `unnest(${arrays.join()}) WITH ORDINALITY x (${Object.keys(allColumns).join()}, n)`;
+	const columnList = Object.keys(allColumns).join();
+	const batch = `unnest(${arrays.join()}) WITH ORDINALITY x (${columnList}, n)`;
 	return { columns: Object.keys(columns) as Column[], text: sql(batch) };
 }
 

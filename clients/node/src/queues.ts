@@ -73,8 +73,10 @@ function settingJsonPair(option: string): string {
 }
 
 // JSON expressions over a row q of jobq.queues.
-const COUNTS_JSON_SQL = `json_build_object(${COUNTED_STATES.map((state) => `'${state}', q.${state}`).join()})`;
-const QUEUE_INFO_JSON_SQL = `json_build_object('name', q.queue, 'paused', q.paused, 'pauseReason', q.pause_reason,
+const COUNTS_JSON_SQL = `json_build_object(
+	${COUNTED_STATES.map((state) => `'${state}', q.${state}`).join()})`;
+const QUEUE_INFO_JSON_SQL = `json_build_object('name', q.queue, 'paused', q.paused,
+	'pauseReason', q.pause_reason,
 	'counts', ${COUNTS_JSON_SQL}, 'oldestReadyAge', ${millisecondsSql('q.oldest_ready_age')},
 	'completedTotal', q.completed_total,
 	'settings', json_build_object(${SETTING_NAMES.map(settingJsonPair).join()}))`;
@@ -139,7 +141,8 @@ export async function getQueue(db: Connection, name: string): Promise<QueueInfo 
  */
 export async function listQueues(db: Connection): Promise<QueueInfo[]> {
 	checkConnection(db);
-	const sql = `SELECT ${QUEUE_INFO_JSON_SQL}::text AS value FROM jobq.queues q ORDER BY queue COLLATE "C"`;
+	const sql = `SELECT ${QUEUE_INFO_JSON_SQL}::text AS value
+		FROM jobq.queues q ORDER BY queue COLLATE "C"`;
 	return (await queryRows(db, sql, [])).map((row) => JSON.parse(row.value) as QueueInfo);
 }
 

@@ -10,8 +10,8 @@ const REPORT_INTERVAL_MS = 10000;
 const RESPONSE_TIMEOUT_MS = 5000;
 const FINAL_REPORT_TIMEOUT_MS = 1000; // how long to wait for the final report at shutdown
 
-const REPORT_WORKER_SQL = `SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::text::int[],
-	$4::text, $5::text, $6::text::interval, $7::text::boolean)`;
+const REPORT_WORKER_SQL = `SELECT FROM jobq.report_worker($1::text, $2::text::text[],
+	$3::text::int[], $4::text, $5::text, $6::text::interval, $7::text::boolean)`;
 
 export class WorkerReporter {
 	#connection;

@@ -114,7 +114,8 @@ const UNNEST_REQUESTS_SQL = `unnest($1::text::text[], $2::text::bigint[])
 
 // Reading from position 0 starts with a "lost" row, so we get a position even if there are no
 // events.
-const START_POSITION_SQL = `SELECT array_to_json(q.events)::text AS events, q.alert_dead::text AS alert,
+const START_POSITION_SQL = `SELECT array_to_json(q.events)::text AS events,
+	q.alert_dead::text AS alert,
 	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count
 	FROM ${UNNEST_REQUESTS_SQL} LEFT JOIN jobq.queues q USING (queue), LATERAL (
 		SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS})
@@ -151,7 +152,8 @@ function checkEventsEnabled(
 	const name = inspect(queue);
 	throw new Error(
 		`queue "${queue}" does not report ${missing.join(', ') || 'any events'}: ` +
-			`its owner can enable reporting with createQueue(db, ${name}, { ${settings.join(', ')} })`,
+			'its owner can enable reporting with ' +
+			`createQueue(db, ${name}, { ${settings.join(', ')} })`,
 	);
 }
 

@@ -25,7 +25,8 @@ import type { Begin } from './worker-options';
 
 const RUN_ALL_TIMEOUT_MS = 60000;
 
-const CREATE_QUEUES_SQL = `SELECT jobq.create_queue(q, on_conflict => 'keep') FROM unnest($1::text::text[]) q
+const CREATE_QUEUES_SQL = `SELECT jobq.create_queue(q, on_conflict => 'keep')
+	FROM unnest($1::text::text[]) q
 	WHERE jobq._can_create_queue(q)`;
 const STOP_TIME_SQL = 'SELECT (jobq.clock() + $1::text::interval)::text';
 const WAIT_IDLE_SQL =
@@ -183,7 +184,8 @@ async function waitIdle(
 			throw new Error(`no handler for jobs named ${unknown.join()}`);
 		if (idle === 't') return;
 		if (performance.now() > deadline) {
-			const message = `timed out after ${RUN_ALL_TIMEOUT_MS / 1000} s waiting for the remaining jobs`;
+			const seconds = RUN_ALL_TIMEOUT_MS / 1000;
+			const message = `timed out after ${seconds} s waiting for the remaining jobs`;
 			throw new Error([message, ...problems].join('; '));
 		}
 	}
