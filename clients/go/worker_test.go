@@ -80,7 +80,8 @@ func TestHandlerOutcomesAreRecorded(t *testing.T) {
 	})
 	run(t, "SELECT jobq.enqueue('"+name+"', '[1]', name => 'do')")
 	untilValue(t, "dead 2 cannot decode the payload into the handler's payload type: "+
-		"json: cannot unmarshal array into Go value of type string", state, name)
+		"json: cannot unmarshal array into Go value of type string. "+
+		"Change the type or the code that enqueues the job so that they match", state, name)
 }
 
 // The worker splits claim responses on tabs and newlines, so job data must not confuse it.

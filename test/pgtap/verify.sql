@@ -757,7 +757,7 @@ SELECT is(pg_temp.breaks_parallel(
 SELECT results_eq($$SELECT DISTINCT rule FROM rule_seen ORDER BY 1$$,
 	$$SELECT DISTINCT m[1]
 		FROM regexp_matches(pg_get_functiondef('jobq.verify'::regproc),
-			'SELECT ''([a-z_]+)''::text[^,]*,\s+format', 'g') m
+			'SELECT ''([a-z_]+)''::text(?! AS kind)[^,]*,\s+(?:format|CASE)', 'g') m
 		ORDER BY 1$$,
 	'every rule in verify() was triggered by some test');
 SELECT is_empty('SELECT * FROM jobq.verify()', 'verify() reports no violations at the end');
