@@ -54,7 +54,7 @@ typedef struct DatabaseCommand
 } DatabaseCommand;
 
 static DefElem *
-find_option(List *options, const char *name)
+find_statement_option(List *options, const char *name)
 {
 	ListCell *lc;
 
@@ -73,11 +73,11 @@ classify_statement(Node *statement)
 		DropdbStmt *drop = (DropdbStmt *) statement;
 
 		return (DatabaseCommand){COMMAND_DROP, drop->dbname,
-								 find_option(drop->options, "force") != NULL};
+								 find_statement_option(drop->options, "force") != NULL};
 	}
 	if (IsA(statement, CreatedbStmt))
 	{
-		DefElem *option = find_option(((CreatedbStmt *) statement)->options, "template");
+		DefElem *option = find_statement_option(((CreatedbStmt *) statement)->options, "template");
 
 		return (DatabaseCommand){COMMAND_COPY,
 								 option && option->arg ? defGetString(option) : "template1", false};
@@ -85,7 +85,7 @@ classify_statement(Node *statement)
 	if (IsA(statement, RenameStmt) && ((RenameStmt *) statement)->renameType == OBJECT_DATABASE)
 		return (DatabaseCommand){COMMAND_RENAME, ((RenameStmt *) statement)->subname, false};
 	if (IsA(statement, AlterDatabaseStmt) &&
-		find_option(((AlterDatabaseStmt *) statement)->options, "tablespace"))
+		find_statement_option(((AlterDatabaseStmt *) statement)->options, "tablespace"))
 		return (DatabaseCommand){COMMAND_MOVE, ((AlterDatabaseStmt *) statement)->dbname, false};
 	return (DatabaseCommand){.dbname = NULL};
 }
