@@ -84,6 +84,7 @@ class FaultRun(GroupRun):
         self.next_fault = time.monotonic() + 2
         self.faults = collections.Counter()
         self.full = False  # whether the disk has been filled in this round
+        self.repacked = False  # whether pg_repack has run in this round
         self.dropped = set()  # OIDs of the databases dropped in this round
 
     def setup(self):
@@ -351,6 +352,10 @@ class FaultRun(GroupRun):
         # starting up gets 3D000.
         gone = re.search(r"^3D000 .* database (\d+) does not exist", text)
         if gone and int(gone[1]) in self.dropped:
+            return True
+        # pg_repack requests an exclusive lock on the job table, which can block the scheduler for
+        # longer than its lock_timeout. The scheduler then retries the task.
+        if self.repacked and text.startswith("55P03 jobq scheduler ERROR:"):
             return True
         # The server aborts when it runs out of space for WAL. New sessions may also fail to write
         # the relcache init file.

@@ -118,6 +118,7 @@ def forget_multixacts(run):
 
 def repack(run):
     run.sql("CREATE EXTENSION IF NOT EXISTS pg_repack")
+    run.repacked = True
     tool(
         run,
         "pg_repack",
