@@ -514,8 +514,8 @@ recently_replanned(DbSlot *db)
 }
 
 /*
- * Fire the schedules that are due. At startup, or if this task was explicitly woken, first verify the
- * schedules' next run times.
+ * Fire the schedules that are due. At startup, or if this task was explicitly woken, first verify
+ * the schedules' next run times.
  */
 static void
 fire_schedules_run(TaskContext *task)
