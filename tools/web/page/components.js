@@ -257,7 +257,7 @@ export function sparkline(label, tone, values, format = formatNumber) {
 	const drawn = runs.filter((run) => run.length > 0);
 	return h(
 		'svg',
-		{ class: `spark ${tone}`, role: 'img' },
+		{ class: `spark ${tone}`, role: 'img', viewBox: '0 0 84 20', preserveAspectRatio: 'none' },
 		h('title', null, text),
 		highest === 0
 			? h('line', { class: 'rule base', x2: 84, y1: 19, y2: 19 })
