@@ -42,7 +42,7 @@ func (r *jobRunner) planRetry(job *Job, err error) (delay string, noRetry bool) 
 	defer func() {
 		if p := recover(); p != nil {
 			job.log(r.log.Error,
-				"falls back to the queue's backoff because its backoff function failed",
+				"will use the queue's backoff because its backoff function failed",
 				"err", panicError(p))
 		}
 	}()
@@ -51,10 +51,10 @@ func (r *jobRunner) planRetry(job *Job, err error) (delay string, noRetry bool) 
 	switch {
 	case choice == nil:
 	case !isOutcome || requested.action != actionFail:
-		job.log(r.log.Error, "falls back to the queue's backoff because its backoff function did "+
+		job.log(r.log.Error, "will use the queue's backoff because its backoff function did "+
 			"not return RetryIn, Discard or nil", "err", choice)
 	case requested.retryIn < 0 || requested.retryIn > maxRetryDelay:
-		job.log(r.log.Error, "falls back to the queue's backoff because its retry delay is invalid",
+		job.log(r.log.Error, "will use the queue's backoff because its retry delay is invalid",
 			"err", fmt.Errorf("%v is not between 0 and 100 years", requested.retryIn))
 	default:
 		return requested.delay, requested.noRetry

@@ -293,5 +293,5 @@ func (j *Job) timeoutMessage() string {
 		duration = fmt.Sprintf("%.6g s", rounded.Seconds())
 	}
 	return "timed out after " + duration +
-		" (job or queue timeout): raise the Timeout option if the job needs longer"
+		". If the job needs longer, increase the timeout on the job or its queue"
 }

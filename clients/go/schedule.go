@@ -65,8 +65,8 @@ func (a *sqlCall) schedule(ctx context.Context, db DB, queue string) error {
 			return withHint(err)
 		case current != queue:
 			return fmt.Errorf("jobq: schedule %q already exists in queue %q. To schedule this job "+
-				"in queue %q as well, give each schedule a distinct name. To move the schedule, "+
-				"pass ScheduleName(%[1]q)", jobName, current, queue)
+				"in queue %q as well, give each schedule a distinct name. To move the existing "+
+				"schedule instead, pass ScheduleName(%[1]q)", jobName, current, queue)
 		default:
 			OnConflict(ConflictReplace).apply(a)
 			return send()

@@ -89,7 +89,7 @@ CALL sell($sales);
 SQL
 pids[0]=$!
 
-printf '%8s %8s %10s %8s %10s %8s %8s %10s\n' second ready completed dead 'processes' sales counted 'roll-ups'
+printf '%8s %10s %10s %8s %10s %8s %8s %10s\n' second unfinished completed dead 'processes' sales counted 'roll-ups'
 shown=-1 terminated=
 unfinished="FROM jobq.jobs WHERE state IN ('ready', 'delayed', 'active')"
 while :; do
@@ -98,7 +98,7 @@ while :; do
 	IFS='|' read -r open completed dead processes sold counted rollups <<<"$counts"
 	second=$(((${EPOCHREALTIME/[.,]/} - start) / 1000000))
 	if ((second > shown)); then
-		printf '%8d %8d %10d %8d %10d %8d %8d %10d\n' "$second" "$open" "$completed" "$dead" "$processes" "$sold" "$counted" "$rollups"
+		printf '%8d %10d %10d %8d %10d %8d %8d %10d\n' "$second" "$open" "$completed" "$dead" "$processes" "$sold" "$counted" "$rollups"
 		shown=$second
 	fi
 	if [ -z "$terminated" ] && ((counted * 3 > sales)); then

@@ -100,8 +100,8 @@ check_queue_is_empty(const text *name, int32 queue_id)
 		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	static const char *const states[] = {"ready jobs",   "delayed jobs", "suspended jobs",
-										 "pending jobs", "active jobs",  "dead letters"};
+	static const char *const states[] = {"ready",   "delayed", "suspended",
+										 "pending", "active",  "dead"};
 	Datum value = Int32GetDatum(queue_id);
 	StringInfoData detail;
 	bool isnull;
@@ -111,12 +111,12 @@ check_queue_is_empty(const text *name, int32 queue_id)
 	initStringInfo(&detail);
 	for (int i = 0; i < lengthof(states); i++)
 		if (DatumGetBool(spi_value(0, i + 1, &isnull)))
-			appendStringInfo(&detail, "%s%s", detail.len > 0 ? " and " : "", states[i]);
+			appendStringInfo(&detail, "%s%s", detail.len > 0 ? ", " : "", states[i]);
 	if (detail.len > 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
 						errmsg("cannot drop queue \"%s\" because it still has jobs",
 							   text_to_cstring(name)),
-						errdetail("The queue contains %s.", detail.data),
+						errdetail("The queue has jobs in these states: %s.", detail.data),
 						errhint("To permanently delete the jobs along with the queue, pass "
 								"force => true.")));
 }

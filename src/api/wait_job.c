@@ -185,8 +185,8 @@ jobq_wait_job(PG_FUNCTION_ARGS)
 
 	(void) check_call_allowed("wait_job", CALL_WAITS);
 	wait_require_nonatomic(fcinfo, "wait_job",
-						   "Call the procedure in autocommit mode, or use jobq.job() to check the "
-						   "job's state without waiting.");
+						   "Commit first and call the procedure in autocommit mode, or use "
+						   "jobq.job() to check the job's state without waiting.");
 	/* Treat a null ID as 0, which matches no job. */
 	job.job_id = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT64(0);
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);

@@ -597,7 +597,7 @@ check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 		failed += steps[i].values[FLOW_FAILED];
 	reason_add(&scan->list, "retrying_jobs",
 			   "Jobs in queue \"%s\" are failing repeatedly: " INT64_FORMAT " attempt%s failed"
-			   " %s. The most recent failure on a third or later attempt was at %s.",
+			   " %s. At least one job failed on its third attempt or later, most recently at %s.",
 			   stats->queue->name, failed, failed == 1 ? "" : "s",
 			   describe_counter_period(scan, stats->queue), reason_format_time(last));
 	last_problem(scan)->queue = stats->queue->name;

@@ -68,8 +68,9 @@ BEGIN
 				'parent',
 				child.queue
 				USING ERRCODE = 'feature_not_supported',
-				HINT = 'Use queue names with the same prefix before the first dot. If the queues '
-					'span several shards, give the child its parent''s group key or no key.';
+				HINT = 'To keep queues on one shard, give them a common prefix, as in "orders" and '
+					'"orders.mail". If the queues span several shards, give the child its '
+					'parent''s group key or no key.';
 		END IF;
 	END LOOP;
 	RETURN jobq_router.spawn(shard, $1, $2, $3, $4);

@@ -159,8 +159,8 @@ BEGIN
 	THEN
 		RAISE EXCEPTION 'a job cannot depend on jobs on another shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'To keep queues on the same shard, give their names the same prefix before the '
-				'first dot.';
+			HINT = 'To keep queues on one shard, give them a common prefix, as in "orders" and '
+				'"orders.mail".';
 	END IF;
 	RETURN shard;
 END
@@ -254,8 +254,7 @@ BEGIN
 		IF names[i] IS NOT NULL AND jobq_router.place(names[i]) <> jobq_router.place(names[1]) THEN
 			RAISE EXCEPTION '"%" and "%" are stored on different shards', names[1], names[i]
 				USING ERRCODE = 'feature_not_supported',
-				HINT = format('Use a name with the same prefix before the first dot, such as '
-					'"%s.%s".',
+				HINT = format('To keep them on one shard, give them a common prefix, as in "%s.%s".',
 					split_part(names[1], '.', 1), names[i]);
 		END IF;
 	END LOOP;

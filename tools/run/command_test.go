@@ -76,7 +76,7 @@ func TestCommandReceivesPayloadAndEnvironment(t *testing.T) {
 		f.read(odd+".env"), t.Name()+"|$(x) é\nWARN|a=b\nc|1|25|{\"k\": \"v\"}||--url")
 	f.equal("command environment", f.read(plain+".env"), t.Name()+"|||1|25|||--url")
 	f.equal("warnings about oversized headers",
-		strings.Count(f.read("log"), "without its headers"), 1)
+		strings.Count(f.read("log"), "headers that exceed"), 1)
 	f.equal("the job name is escaped in the log",
 		strings.Contains(f.read("log"), `é\nWARN) failed on attempt`), true)
 }

@@ -89,9 +89,8 @@ func (r *runner) jobMetadata(job *jobq.Job) []metadataField {
 	if len(headers) > maxHeadersBytes || len(percentEncode(headers)) > 8000 {
 		headers = ""
 		r.warnLargeHeaders.Do(func() {
-			logger{}.Warn(fmt.Sprint(job, " is running without its headers because they are too "+
-				"large.",
-				" The limit is 4 kB. This is logged only once"))
+			logger{}.Warn(fmt.Sprint(job, " has headers that exceed the 4 kB limit, so they were ",
+				"not passed to the handler. This warning is logged only once"))
 		})
 	}
 	return []metadataField{

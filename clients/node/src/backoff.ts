@@ -50,19 +50,16 @@ export function planRetry(
 	} catch (err) {
 		if (err instanceof Discard) return NO_RETRY;
 		if (err instanceof RetryIn) return { retry: true, retryIn: err.delay };
-		log.job(
-			'error',
-			run,
-			"falls back to the queue's backoff because its backoff function failed",
-			{ err },
-		);
+		log.job('error', run, "will use the queue's backoff because its backoff function failed", {
+			err,
+		});
 		return QUEUE_BACKOFF;
 	}
 }
 
 // Logs that the server rejected the job's retry delay.
 export function logInvalidRetryDelay(run: JobRun, err: unknown, log: WorkerLog): void {
-	log.job('error', run, "falls back to the queue's backoff because its retry delay is invalid", {
+	log.job('error', run, "will use the queue's backoff because its retry delay is invalid", {
 		err,
 	});
 }

@@ -89,8 +89,8 @@ export class JobRun {
 		const ms = this.timeout;
 		const duration = ms < 950 ? `${ms} ms` : `${Math.round(ms / 100) / 10} s`;
 		return (
-			`timed out after ${duration} (job or queue timeout): ` +
-			'raise the timeout option if the job needs longer'
+			`timed out after ${duration}. ` +
+			'If the job needs longer, increase the timeout on the job or its queue'
 		);
 	}
 

@@ -137,7 +137,7 @@ export async function scheduleInSameQueue(
 			throw new Error(
 				`schedule "${name}" already exists in queue "${current}". To schedule this job ` +
 					`in queue "${queue}" as well, give each schedule a distinct name. To move ` +
-					`the schedule, pass name "${name}".`,
+					`the existing schedule instead, pass { name: "${name}" }.`,
 			);
 		}
 		if ((await save(onConflict)) !== null) return;

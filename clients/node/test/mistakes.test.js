@@ -204,5 +204,5 @@ test('the error for an unserializable result suggests a fix', async (t) => {
 
 test('a timeout is logged with its duration and the option to change', async (t) => {
 	const log = await workerLog(t, (_, job) => once(job.signal, 'abort'), { timeout: 2000 });
-	assert.match(log, /timed out after [\d.]+ s .* raise the timeout option/);
+	assert.match(log, /timed out after [\d.]+ m?s\. .* increase the timeout/);
 });

@@ -45,7 +45,7 @@ MISTAKES = [
     (lambda db: run_all(db, send), "jobs must be a list"),
     (lambda db: enqueued(db, "send"), "job must be a function decorated"),
     (lambda db: in_handler(lambda job: job.run("s", "send", 1)), "child must be a function"),
-    (lambda db: in_handler(lambda job: job.step("s", 5)), "must be a function, not int"),
+    (lambda db: in_handler(lambda job: job.step("s", 5)), "a function, such as lambda"),
     (lambda db: in_handler(lambda job: job.step(5, dict)), "step name must be a str"),
 ]
 
@@ -59,5 +59,5 @@ def test_invalid_argument_raises_a_descriptive_error(call, message):
 
 
 def test_calling_delay_suggests_enqueue():
-    with pytest.raises(AttributeError, match="Call enqueue"):
+    with pytest.raises(AttributeError, match="use enqueue"):
         send.delay(1)

@@ -30,7 +30,7 @@ def test_an_invalid_delay_is_logged_and_ignored(db, queue, jobs, caplog, delay, 
     flaky.enqueue(db, None)
     run_all("" if in_worker else db, [flaky], ignore_errors=True)
     assert jobs.column("state") == ["completed"]
-    assert "falls back to the queue's backoff" in caplog.text
+    assert "will use the queue's backoff" in caplog.text
 
 
 @pytest.mark.parametrize("delay", [datetime.timedelta(hours=1), jobq.RetryIn("1 hour")])

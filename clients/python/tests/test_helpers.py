@@ -94,7 +94,7 @@ def test_run_all_async_uses_the_current_event_loop(db, queue):
 def test_never_awaited_warning_mentions_jobq(db, queue):
     async def test():
         async with await psycopg.AsyncConnection.connect() as connection:
-            with pytest.warns(RuntimeWarning, match=r"jobq enqueue\(\) on an async connection"):
+            with pytest.warns(RuntimeWarning, match=r"jobq enqueue\(\) \(needs await"):
                 jobq.job(queue=queue, name="forgotten")(lambda payload: None).enqueue(connection, 1)
 
     asyncio.run(test())

@@ -142,4 +142,4 @@ def test_timeout_is_logged_with_its_duration_and_the_option_to_change(db, queue,
 
     hang.enqueue(db, 1)
     jobq.Worker("", jobs=[hang], max_jobs=1).run()
-    assert re.search(r"timed out after [\d.]+ s .* raise the timeout option", caplog.text)
+    assert re.search(r"timed out after [\d.]+ m?s\. .* increase the timeout", caplog.text)

@@ -129,7 +129,8 @@ export default {
 						'footer',
 						null,
 						'Errors that differ only in numbers and addresses are grouped, ' +
-							'and the latest is shown. Outdated jobs are not retried.',
+							'and the latest is shown. Retrying skips outdated jobs ' +
+							'(cancelled, expired or superseded).',
 						rows[0].more && ' This list is partial: there may be more kinds of errors.',
 					),
 			),

@@ -113,7 +113,7 @@ export function fixButton(p, style) {
 				about: p.needs_decision
 					? renderMessage(p.message)
 					: 'This includes dead jobs reported under a group or schedule problem. ' +
-						'Outdated jobs are skipped.',
+						'Outdated jobs (cancelled, expired or superseded) are skipped.',
 			});
 		}
 		case 'unblock_group':

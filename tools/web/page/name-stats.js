@@ -122,7 +122,11 @@ function nameTable(names, queues) {
 				cell: (n) => sparkline('Median run time', tone(n), n.run_trend, formatDuration),
 			},
 			{
-				head: h('span', { title: 'Share of the run time of all retained jobs' }, 'Share'),
+				head: h(
+					'span',
+					{ title: 'Percentage of total run time (retained jobs only)' },
+					'Share',
+				),
 				class: 'num wide',
 				cell: (n) => orDash(share(n)),
 			},

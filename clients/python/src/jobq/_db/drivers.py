@@ -153,7 +153,7 @@ def run_query(
 def takes_connection(function: Callable[A, T]) -> Callable[A, T]:
     """Decorator for functions that take `db`. It explains wrong arguments and a missing await."""
     # Python's warning reads "coroutine '<name>' was never awaited".
-    coroutine_name = f"jobq {function.__name__}() on an async connection"
+    coroutine_name = f"jobq {function.__name__}() (needs await on an async connection)"
 
     @functools.wraps(function)
     def wrapper(*args: A.args, **kwargs: A.kwargs) -> T:

@@ -81,7 +81,7 @@ def _is_job_parameter(parameter: inspect.Parameter) -> bool:
 
 
 def _reject_celery_method(definition: object) -> None:
-    raise AttributeError("jobs have no delay() or apply_async(). Call enqueue(db, payload).")
+    raise AttributeError("delay() and apply_async() are not supported: use enqueue(db, payload)")
 
 
 class _MissingConnection:
@@ -167,7 +167,7 @@ class Definition(BaseDefinition[P]):
         return self.__wrapped__(*args, **kwargs)
 
     def __repr__(self) -> str:
-        return f"<job {self.name} of queue {self.queue}>"
+        return f"<{type(self).__name__} name={self.name!r} queue={self.queue!r}>"
 
     def with_middleware(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
         """Internal: returns a copy that is wrapped in a worker's middleware."""

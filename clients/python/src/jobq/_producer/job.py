@@ -262,7 +262,9 @@ class Job:
             RuntimeError: If the result is too large or cannot be serialized. The job is then marked
                 dead without a retry, even if the handler catches the error.
         """
-        check_function("the second argument of step()", function)
+        check_function(
+            "the second argument of step()", function, "a function, such as lambda: work()"
+        )
         self._run.raise_step_error()
         name = self._used_names.qualify_name(name)
         self._used_names.check_unused(name)

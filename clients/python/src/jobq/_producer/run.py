@@ -339,8 +339,8 @@ class JobRun:
         ms = self.timeout_ms
         duration = f"{ms} ms" if ms < 950 else f"{round(ms / 100) / 10:g} s"
         return (
-            f"timed out after {duration} (job or queue timeout): raise the timeout option if the"
-            " job needs longer"
+            f"timed out after {duration}."
+            " If the job needs longer, increase the timeout on the job or its queue"
         )
 
     def next_deadline(self) -> float:

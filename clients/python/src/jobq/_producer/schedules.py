@@ -84,7 +84,7 @@ def schedule_in_same_queue(
                 raise ValueError(
                     f'schedule "{name}" already exists in queue "{found[0][0]}". To schedule this'
                     f' job in queue "{queue}" as well, give each schedule a distinct name. To move'
-                    f' the schedule, pass name "{name}".'
+                    f' the existing schedule instead, pass name="{name}".'
                 )
             return (yield from save("replace"))
         rows = yield from save(on_conflict)

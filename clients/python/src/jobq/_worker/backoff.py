@@ -35,7 +35,7 @@ def plan_retry(run: JobRun, error: BaseException, text: str) -> Fail:
     except BaseException:  # even after SystemExit, the job's failure must be reported
         run.log(
             logging.ERROR,
-            "falls back to the queue's backoff because its backoff function failed",
+            "will use the queue's backoff because its backoff function failed",
             exc_info=True,
         )
         return Fail(text)
@@ -45,6 +45,6 @@ def log_invalid_retry_delay(run: JobRun, error: Exception) -> None:
     """Logs that the server rejected a job's retry delay."""
     run.log(
         logging.ERROR,
-        "falls back to the queue's backoff because its retry delay is invalid: %s",
+        "will use the queue's backoff because its retry delay is invalid: %s",
         error,
     )
