@@ -301,7 +301,7 @@ typedef struct QueueSetWaitState
 } QueueSetWaitState;
 
 static bool
-wait_done_or_set_changed(void *arg)
+should_stop_waiting(void *arg)
 {
 	QueueSetWaitState *state = arg;
 
@@ -337,7 +337,7 @@ wait_for_queues(QueueSetWaitState *state, GroupFilter groups, int64 usecs)
 		pg_atomic_fetch_add_u32(&waiter.list->nwaiters, 1);
 	state->generation = state->set->generation;
 	state->waiter = &waiter;
-	(void) wait_loop(&waiter, usecs, wait_done_or_set_changed, state);
+	(void) wait_loop(&waiter, usecs, should_stop_waiting, state);
 	state->waiter = NULL;
 	pfree(queues);
 }

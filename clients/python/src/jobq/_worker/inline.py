@@ -197,8 +197,8 @@ class _InlineRunner:
         if self._is_django:  # async_to_sync runs ORM queries in this thread
             from asgiref.sync import async_to_sync
 
-            return async_to_sync(runner.call_in_loop)(run)
-        return asyncio.run_coroutine_threadsafe(runner.call_in_loop(run), self._loop).result()
+            return async_to_sync(runner.run_async_handler)(run)
+        return asyncio.run_coroutine_threadsafe(runner.run_async_handler(run), self._loop).result()
 
     def _run_isolated(self, run: JobRun) -> Outcome | None:
         """Runs the job in a savepoint, so that a failed query can't abort the test's transaction.

@@ -51,18 +51,18 @@ def run_forever(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def run_in_loop(run: JobRun) -> Awaitable[Outcome | None]:
-    return _run_in_loop_with_django(run) if django_orm.in_use() else call_in_loop(run)
+    return _run_in_loop_with_django(run) if django_orm.in_use() else run_async_handler(run)
 
 
 async def _run_in_loop_with_django(run: JobRun) -> Outcome | None:
     outcome = None
     with contextlib.suppress(asyncio.CancelledError):  # aborted while closing connections
         async with django_orm.dedicated_thread():
-            outcome = await call_in_loop(run)
+            outcome = await run_async_handler(run)
     return outcome
 
 
-async def call_in_loop(run: JobRun) -> Outcome | None:
+async def run_async_handler(run: JobRun) -> Outcome | None:
     """Like `run_in_loop`, but without managing Django's connections."""
     definition = run.definition
     try:

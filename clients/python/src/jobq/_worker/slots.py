@@ -382,7 +382,9 @@ class SlotManager:
             run.started_at = time.monotonic()
             self._schedule_deadline_check(run.next_deadline())
             try:
-                return await runner.call_in_loop(run) if run.can_start(run.started_at) else None
+                return (
+                    await runner.run_async_handler(run) if run.can_start(run.started_at) else None
+                )
             finally:
                 chunk.mark_arrived(run)
 

@@ -467,7 +467,7 @@ class Worker:
             """Whether it is time to give up waiting for the server."""
             return self._grace_expired(ABORT_GRACE)
 
-        def only_stuck() -> bool:
+        def only_stuck_jobs_remain() -> bool:
             busy = sum(q.running for q in self._slots.queues.values())
             return busy <= len(set(self._slots.running()) & set(self._slots.stuck))
 
@@ -479,8 +479,8 @@ class Worker:
                 break  # the server is unresponsive, and an idle wait is safe to abandon
             claimer.interrupt()
             await self._wait_until(lambda: not claimer.claiming, 1)
-        await self._wait_until(lambda: only_stuck() or self._grace_expired())
-        await self._wait_until(only_stuck, ABORT_GRACE)
+        await self._wait_until(lambda: only_stuck_jobs_remain() or self._grace_expired())
+        await self._wait_until(only_stuck_jobs_remain, ABORT_GRACE)
         running = [run for run in self._slots.running() if not run.lease_gone]
         for run in running:
             run.log(
