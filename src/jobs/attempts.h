@@ -3,10 +3,12 @@
  * attempts.h
  *		Attempt accounting.
  *
- * The attempt number keeps increasing, so that every failure has its own number. Some attempts are
- * free, meaning that they do not count toward the limit: crashed attempts, and all attempts before
- * the one that last stored a new step. The max_attempts that users see includes the free attempts,
- * so max_attempts - attempt is the number of retries left.
+ * A job's attempt number keeps increasing, so that every failure has its own number. However, some
+ * attempts are "free": they do not count toward the attempt limit. A crashed attempt is normally
+ * free. Saving a new step also makes all earlier attempts free.
+ *
+ * The max_attempts value shown to users includes the free attempts, so max_attempts - attempt is
+ * the number of retries left.
  *
  *-------------------------------------------------------------------------
  */
@@ -34,8 +36,9 @@ attempts_used(TupleTableSlot *job, int32 attempt)
 }
 
 /*
- * Return the user-visible max_attempts for the given attempt. If the setting has been lowered below
- * the number of attempts already used, the current attempt is the last.
+ * Return the max_attempts value to show to users: the configured limit plus any attempts that don't
+ * count toward it. The limit may have been lowered since the job first ran, so never return less
+ * than the current attempt number.
  */
 static inline int32
 attempts_effective_max(const QueueInfo *queue, TupleTableSlot *job, int32 attempt)

@@ -1,19 +1,20 @@
 /*-------------------------------------------------------------------------
  *
  * cancel.c
- *		Cancellation of active and dead jobs, and of a cancelled job's members and children.
+ *		Cancellation of active jobs, dead jobs, batch members and child jobs.
  *
- * The commit that cancels a job also cancels its members (dependency_resolve.c). However, there can
- * be any number of members, and the commit never waits for one. It writes a
- * jobq_internal.unresolved row for each locked member, and another to record where it hit its work
- * limit. The scheduler picks up from there in small transactions. These rows hold all the state, so
- * a crash loses nothing.
+ * When a batch or parent job is cancelled, its members or children are cancelled at commit
+ * (dependency_resolve.c). We call both "members" here. The committing transaction processes a
+ * limited number of members, and never waits for a lock on one. If a member is locked, it records
+ * the member in jobq_internal.unresolved. If it reaches the limit, it adds a row saying where to
+ * resume. The scheduler does the remaining work in small transactions. These rows hold all the
+ * state, so a crash loses nothing.
  *
- * Cancellation does not affect dead members, so it must also spare a member that was redriven after
- * the cancellation began. To tell which came first, both allocate a number from the job ID
- * sequence: cancel_seq for the cancellation, and revive_seq for the redrive (see
- * outcome_record_revival()). The unresolved rows and dependency actions propagate cancel_seq to all
- * descendants.
+ * Cancellation does not affect dead members. If a dead member is redriven while the cancellation is
+ * in progress, it must still be left alone. To tell which operation came first, both allocate a
+ * number from the job ID sequence: cancel_seq for the cancellation, and revive_seq for the redrive
+ * (see outcome_record_revival()). The unresolved rows and dependency actions propagate cancel_seq
+ * to all descendants.
  *
  *-------------------------------------------------------------------------
  */
@@ -70,8 +71,8 @@ request_cancel_in_job_row(JobTables *tables, TupleTableSlot *job, bool wait)
 }
 
 /*
- * Wait for a transaction that has locked the lease but not the job, typically a heartbeat. Returns
- * true if the lock is gone and the caller should retry.
+ * If another transaction has locked the lease but not the job, wait for it. Such a transaction is
+ * typically a heartbeat. Returns true if the lock was released and the caller should retry.
  *
  * A heartbeat finishes much sooner than the handler, so it's worth waiting for. It might be blocked
  * on us, though, so give up after deadlock_timeout or lock_timeout, whichever is shorter.
@@ -99,8 +100,8 @@ wait_for_heartbeat(StoreTable *jobs, TupleTableSlot *job, StoreTable *leases, Le
  * extend(); an in-database handler is interrupted when we commit. The caller must have read the
  * lease and the job with the same snapshot.
  *
- * Returns false if either was concurrently modified, or is locked and "wait" is false. The caller
- * should then look the job up again.
+ * Returns false if the lease or the job was concurrently modified, or if we would have to wait for
+ * a lock and "wait" is false. The caller should then look the job up again.
  */
 bool
 cancel_active_job(JobTables *tables, StoreTable *leases, Lease *lease, int position,
@@ -155,7 +156,10 @@ cancel_dead_job(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead)
 	return true;
 }
 
-/* Cancel a job that has no ticket visible to the snapshot. Returns false if it is locked. */
+/*
+ * Request cancellation of a job through its lease. The caller found no ticket for the job, so it
+ * should be active. Returns false if the job is locked.
+ */
 static bool
 cancel_leased_job(JobTables *tables, TupleTableSlot *job, Snapshot snapshot)
 {
@@ -194,9 +198,9 @@ cancel_live_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapsh
 }
 
 /*
- * Return the lowest child ID that a cancellation must spare. If the job was redriven after the
- * cancellation began, children from that ID onward belong to the new run. Otherwise there is no
- * cutoff, and we return PG_INT64_MAX.
+ * Return the cutoff for cancelling a job's children: only children with lower IDs are cancelled. If
+ * the job was redriven after the cancellation began, the cutoff protects the children of its new
+ * run. Otherwise we return PG_INT64_MAX.
  */
 int64
 cancel_get_cutoff_id(Snapshot snapshot, int64 id, int64 cancel_seq)
@@ -207,8 +211,9 @@ cancel_get_cutoff_id(Snapshot snapshot, int64 id, int64 cancel_seq)
 }
 
 /*
- * Cancel a batch member or child job. Its own members are cancelled at commit, even if it has
- * already finished. Returns false if the member is locked. "slot" is workspace for the job row.
+ * Cancel a batch member or child job. If the job has members or children of its own, they are
+ * cancelled at commit, even if the job itself has already finished. Returns false if the job is
+ * locked. "slot" is workspace for the job row.
  */
 bool
 cancel_member_nowait(JobTables *tables, TupleTableSlot *slot, int64 id, int64 cancel_seq)
@@ -253,7 +258,10 @@ cancel_or_defer_member(CancelMembersState *state, int64 id)
 	return false;
 }
 
-/* Cancel a batch's members starting at ID from_job, deferring any beyond the work limit. */
+/*
+ * Cancel a batch's members, starting at job ID from_job. If jobs_remaining runs out, leave the rest
+ * for a later transaction.
+ */
 static void
 cancel_batch_members(CancelMembersState *state, Snapshot snapshot, int64 batch, int64 from_job)
 {
@@ -270,7 +278,7 @@ cancel_batch_members(CancelMembersState *state, Snapshot snapshot, int64 batch, 
 		CHECK_FOR_INTERRUPTS();
 		if (id >= cutoff_id)
 			break;
-		/* The caller has already charged the first member to jobs_remaining. */
+		/* The caller has already decremented jobs_remaining for the first member. */
 		if (nscanned++ > 0 && state->progress->jobs_remaining-- <= 0)
 		{
 			dependency_defer_cancel(batch, id, state->cancel_seq);
@@ -283,7 +291,10 @@ cancel_batch_members(CancelMembersState *state, Snapshot snapshot, int64 batch, 
 	store_close(member);
 }
 
-/* Carry out the cancellation in a jobq_internal.unresolved row that we have just deleted. */
+/*
+ * Carry out a deferred cancellation. "row" is its jobq_internal.unresolved row, which the caller
+ * has just deleted.
+ */
 static void
 process_deferred_cancel(CancelMembersState *state, Snapshot snapshot, TupleTableSlot *row)
 {

@@ -1,4 +1,4 @@
-/* cancel.h: cancels active and dead jobs, and the members and children of cancelled jobs */
+/* cancel.h: cancellation of active jobs, dead jobs, batch members and child jobs */
 #ifndef JOBQ_CANCEL_H
 #define JOBQ_CANCEL_H
 

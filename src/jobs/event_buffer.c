@@ -286,8 +286,8 @@ event_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool commi
 }
 
 /*
- * Return a global_seq at or before the event at "position", from which to scan forward. The caller
- * must hold event_lock.
+ * Find where in the ring to start a forward scan for the event at "position". Returns the
+ * global_seq of that event or an earlier one. The caller must hold event_lock.
  */
 static uint64
 find_scan_start(const EventReader *reader, uint64 position)

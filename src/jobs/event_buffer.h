@@ -4,7 +4,7 @@
  *		Job and group lifecycle events.
  *
  * Events are collected during a transaction, and become visible to other sessions when it commits.
- * For a queue with events disabled, emitting one costs only a single test.
+ * If a queue has events disabled, the only overhead is a flag check.
  *
  *-------------------------------------------------------------------------
  */

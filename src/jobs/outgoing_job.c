@@ -1,16 +1,18 @@
 /*-------------------------------------------------------------------------
  *
  * outgoing_job.c
- *		Outgoing jobs, and the successors that are waiting for them to finish.
+ *		Handling of jobs that were superseded or cancelled but are still running.
  *
- * An outgoing job is still active but must not start again, because it was superseded or its
- * cancellation was requested.
+ * If an active job is superseded or its cancellation is requested, we call it "outgoing". It may
+ * finish its current attempt, but must not start another.
  *
- * An outgoing job with a unique key has the "outdated" flag set, which moves it from the
- * job_unique_key index to job_outgoing. A job without a key becomes outgoing only through
- * cancellation. cancel() records that in the lease or in the job row, whichever it can lock without
- * waiting. It tries the lease first, to avoid blocking the job's steps, unless other jobs share the
- * lease.
+ * If the job has a unique key, we set its "outdated" flag, which moves it from the job_unique_key
+ * index to the job_outgoing index.
+ *
+ * A job without a key can become outgoing only through cancellation. cancel() records the request
+ * in the lease or in the job row, whichever it can lock without waiting. It normally tries the
+ * lease first, so that the handler can still save steps. If other jobs share the lease, it tries
+ * the job row first.
  *
  * See keys.md in this directory for the protocol and its rationale.
  *
@@ -46,8 +48,9 @@ outgoing_job_lock_and_outdate(StoreTable *table, TupleTableSlot *job, bool wait)
  * Return true if the job at "position" in the lease was superseded or its cancellation was
  * requested. The job's owner must call this before requeuing it or marking it dead.
  *
- * We wait for any transaction that is marking the job, and then record in the row that the job has
- * left its lease, so that later attempts to mark or finish this run will fail.
+ * If another transaction is superseding or cancelling the job, we wait for it. We then record in
+ * the job's row that it no longer belongs to the lease, so that no one else can supersede, cancel
+ * or finish this attempt.
  */
 bool
 job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
@@ -63,9 +66,11 @@ job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableS
 }
 
 /*
- * If a superseded or cancelled job with the same unique key as "job" is still active, lock it. It
- * must be locked before the key's owner, since its worker might finish it and then enqueue the same
- * key. Returns false if it was concurrently modified, in which case the caller must retry.
+ * Lock the previous owner of this job's unique key, if it is still running. Returns false if the
+ * previous owner was concurrently modified, in which case the caller must retry.
+ *
+ * To avoid deadlock, this must be done before locking the current owner, since a worker might
+ * finish the previous owner and then enqueue a job with the same key.
  */
 bool
 outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
@@ -102,8 +107,8 @@ outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,
 }
 
 /*
- * If "job" must wait for the previous owner of its unique key to finish, return that job's ID, else
- * 0. Takes no locks.
+ * Check whether "job" must wait for the previous owner of its unique key to finish. Returns the
+ * previous owner's ID if so, or 0 if not. Takes no locks.
  */
 int64
 outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
@@ -125,8 +130,8 @@ outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo 
 }
 
 /*
- * After deleting a job that had given up its unique key, arrange to check at commit whether the
- * key's new owner can start.
+ * Called after deleting an outdated job. Another job may have taken over its unique key and be
+ * waiting for it to finish, so arrange to check at commit whether that job can start.
  */
 void
 outgoing_job_recheck_successor(StoreTable *table, TupleTableSlot *job)

@@ -1,4 +1,4 @@
-/* outgoing_job.h: active jobs that must not start again, and the jobs waiting for them to finish */
+/* outgoing_job.h: jobs that were superseded or cancelled but are still running */
 #ifndef JOBQ_OUTGOING_JOB_H
 #define JOBQ_OUTGOING_JOB_H
 

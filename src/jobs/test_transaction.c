@@ -7,8 +7,8 @@
  * transaction does that work early. The group and dependency protocols assume that it happens once
  * per transaction, so a settled transaction is not allowed to commit.
  *
- * After applying the deferred actions, we stash them rather than discard them. If a rollback to a
- * savepoint undoes their effects, those recorded before the savepoint must be applied again.
+ * We keep the deferred actions after applying them, because ROLLBACK TO SAVEPOINT could undo their
+ * effects. In that case, any actions recorded before the savepoint must be applied again.
  *
  *-------------------------------------------------------------------------
  */

@@ -152,14 +152,17 @@ static bool
 may_have_failure_rows(JobOutcome outcome, const JobAttempt *attempt)
 {
 	/*
-	 * For a completed job, only earlier attempts can have failed, unless this is a late completion.
-	 * For a job that was cancelled while waiting, attempt->number is its last attempt, which failed
-	 * too.
+	 * If the job completed, only its earlier attempts can have failed. The exception is a late
+	 * completion, where the lease expiry was recorded as a failure. If the job was cancelled while
+	 * waiting, its most recent attempt (attempt->number) may have failed too.
 	 */
 	return attempt->lease_expired || attempt->number > (outcome == OUTCOME_COMPLETED ? 1 : 0);
 }
 
-/* Move a job's jobq_internal.failure rows into a column of "dest". No-op unless may_exist. */
+/*
+ * Move a job's jobq_internal.failure rows into column attnum of "dest". If may_exist is false, the
+ * job is known to have no such rows, and we do nothing.
+ */
 static void
 move_failures(TupleTableSlot *dest, int attnum, int64 job_id, bool may_exist)
 {
@@ -170,7 +173,7 @@ move_failures(TupleTableSlot *dest, int attnum, int64 job_id, bool may_exist)
 		slot_set(dest, attnum, failures);
 }
 
-/* Return the number of the attempt that the job was running, or would have run next. */
+/* Return the job's current attempt number, or the next one if no attempt has started. */
 static int32
 current_attempt_number(const JobAttempt *attempt)
 {
@@ -331,9 +334,9 @@ transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 }
 
 /*
- * Cancel a superseded or cancel-requested job whose attempt has ended without completing. If
- * "error" is not NULL, it is recorded as a failure. Returns false if the job's row was already
- * deleted.
+ * Finish a job as cancelled. Called when an attempt ends without completing the job, and the job
+ * has been superseded or has a pending cancel request. If "error" is not NULL, it is recorded as a
+ * failure. Returns false if the job's row was already deleted.
  */
 bool
 transition_cancel_outgoing(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
@@ -392,7 +395,7 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 		slot_copy_attr(history, Anum_history_log, dead, Anum_dead_letter_log);
 		flush_history(tables); /* the source slots are about to be reused */
 	}
-	/* Delete the dead letter's signals. steps_remove() only knows about those of live jobs. */
+	/* Delete the job's signals here, because steps_remove() doesn't do that for dead jobs. */
 	CommandCounterIncrement();
 	store_steps_extract(DatumGetInt64(slot_value(job, Anum_job_id)), 0, 0, STEPS_DISCARD,
 						&(RetainedStepData){0});
@@ -584,7 +587,7 @@ enqueue_to_dead_letter_queue(JobTables *tables, QueueInfo *target, TupleTableSlo
 	transition_requeue(tables, target, slot, 0, tables->now);
 }
 
-/* Insert a job's dead letter row. "lease" describes its last attempt's lease, or is NULL. */
+/* Insert a job's dead letter row. "lease" is the lease from the last attempt, or NULL. */
 static void
 add_dead_letter(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int attempts,
 				const char *reason, const text *error, const RetainedStepData *steps,
@@ -634,9 +637,9 @@ add_dead_letter(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int at
 }
 
 /*
- * Should a failed attempt's token remain valid for late completion? Only if its lease expired. In
- * an ordered group, the job must also keep its position; otherwise it could complete after the next
- * job had started.
+ * Decide whether the worker may still complete the job after this attempt is recorded as failed. We
+ * allow that only if the failure was a lease expiry. In an ordered group, the job must also keep
+ * its position; otherwise it could complete after the next job had started.
  */
 static bool
 may_complete_late(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
@@ -651,8 +654,9 @@ may_complete_late(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attem
 }
 
 /*
- * Return the attempt count to base the backoff on. After a crash that doesn't use up an attempt,
- * that is the number of consecutive crashes. Otherwise, it is the number of attempts used.
+ * Return the attempt count to use for computing the backoff. Normally this is the number of
+ * attempts used. If the failure was a crash and doesn't count as an attempt, use the number of
+ * consecutive crashes instead.
  */
 static int
 backoff_attempt_count(TupleTableSlot *job, const JobAttempt *attempt, const JobFailure *failure)
@@ -679,8 +683,8 @@ retry_delay(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
  * retry_at is not NULL, however, we only set *retry_at to the time of the next attempt, and the
  * caller must return the job to its group.
  *
- * Otherwise the job becomes a dead letter, and we return FAIL_DEAD. A job whose TTL would expire
- * before the retry also becomes a dead letter, so that its error gets noticed; the result is then
+ * If the job can't be retried, it becomes a dead letter, and we return FAIL_DEAD. If its TTL would
+ * expire before the retry, we also make it a dead letter so that the error gets noticed, but return
  * FAIL_EXPIRED.
  */
 JobFailResult

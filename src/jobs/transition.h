@@ -3,9 +3,9 @@
  * transition.h
  *		State transitions: a job finishes, becomes a dead letter, or goes back to waiting.
  *
- * The caller must own the job, by having either deleted its ticket or locked it in its lease, and
- * must have read the job's row with a snapshot taken afterward. Completing a job requires no prior
- * lock, since deleting the row serves that purpose.
+ * The caller must own the job. To own a waiting job, delete its ticket; to own an active job, lock
+ * it while it still belongs to its lease. The caller must then read the job's row with a new
+ * snapshot. Completing a job requires no prior lock, since deleting the row also locks it.
  *
  * These functions increment the counter for the job's new state. The caller is responsible for
  * decrementing the counter for the old state.
@@ -46,7 +46,8 @@ typedef struct JobTables
 typedef struct JobAttempt
 {
 	int64 token;
-	int32 number;                   /* attempt number; if token is 0, attempts counted so far */
+	/* The current attempt number. If the job isn't running, the number of attempts so far. */
+	int32 number;
 	TimestampTz leased_at;          /* lease start time */
 	TimestampTz handler_started_at; /* in-database handler's start time, or 0 if none ran */
 	text *worker;
@@ -54,8 +55,8 @@ typedef struct JobAttempt
 	/* True if the lease expired and this counted as a crash. The worker may still finish late. */
 	bool lease_expired;
 	/*
-	 * True if the job was leased but this run doesn't count. "number" is then the previous
-	 * attempt's number.
+	 * True if the job was leased, but this run doesn't count as an attempt. In that case, "number"
+	 * refers to the previous attempt.
 	 */
 	bool uncounted;
 } JobAttempt;
@@ -73,7 +74,10 @@ typedef struct JobFailure
 	bool is_free_attempt; /* the crash doesn't count toward max_attempts */
 } JobFailure;
 
-/* Details of a dead job, stored as a header when it is redriven or sent to a dead-letter queue */
+/*
+ * Details of a dead job. When the job is redriven or copied to a dead-letter queue, they are stored
+ * in the jobq_origin header.
+ */
 typedef struct DeadJobOrigin
 {
 	const char *queue_name;
@@ -88,7 +92,8 @@ typedef enum JobFailResult
 {
 	FAIL_RETRY,
 	FAIL_DEAD,
-	FAIL_EXPIRED, /* dead, because it would expire before its next attempt */
+	/* The job was marked dead because its TTL would have expired before the retry. */
+	FAIL_EXPIRED,
 	FAIL_BLOCKED
 } JobFailResult;
 

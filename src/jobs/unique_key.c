@@ -3,13 +3,13 @@
  * unique_key.c
  *		Finding a unique key's owner, and transferring the key to another job.
  *
- * A unique index tracks the live job that owns each key. A key can also have conflicts outside that
- * index: a dead owner, a previous owner that is still running (an "outgoing" job), or a
- * reservation. Only a transaction that has inserted or deleted the key's index entry can create
- * such a conflict. To acquire a key, we therefore look up its conflicts, insert the index entry,
- * and then verify that the conflicts haven't changed.
+ * A unique index tracks the live job that owns each key. A new job can also conflict with three
+ * things outside that index: a dead job that owns the key, a previous owner that is still running
+ * (an "outgoing" job), or a reservation. A transaction can create such a conflict only if it has
+ * inserted or deleted the key's index entry. To acquire a key, we therefore look up its conflicts,
+ * insert the index entry, and then verify that the conflicts haven't changed.
  *
- * An enqueue that finds its key taken writes nothing and takes no locks. See keys.md in this
+ * If the key is already taken, enqueue writes nothing and takes no locks. See keys.md in this
  * directory for the protocol and its rationale.
  *
  *-------------------------------------------------------------------------
@@ -97,8 +97,9 @@ unique_key_prepare_lookups(UniqueKeyContext *ctx, int nkeys)
 }
 
 /*
- * Fill in ctx->conflicts for a key, and return true if there are any. The result is definitive only
- * if we already held the key's index entry at the last unique_key_prepare_lookups().
+ * Fill in ctx->conflicts for a key, and return true if there are any. Other transactions can add
+ * conflicts until we hold the key's unique index entry. For a definitive result, acquire that entry
+ * and then call unique_key_prepare_lookups() before calling this function.
  */
 bool
 unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key)
@@ -128,8 +129,8 @@ unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key)
 }
 
 /*
- * Return a copy of the first key in [from, to] that has a live owner or is being inserted or
- * deleted by another transaction. Returns NULL if there is none.
+ * Return a copy of the first key in [from, to] that is in use, or NULL if there is none. A key is
+ * in use if a live job owns it, or if another transaction is inserting or deleting it.
  */
 text *
 unique_key_next_in_range(UniqueKeyContext *ctx, const text *from, const text *to)
@@ -138,9 +139,11 @@ unique_key_next_in_range(UniqueKeyContext *ctx, const text *from, const text *to
 }
 
 /*
- * Return true if a key is neither in use nor reserved. Otherwise, set *owner_id to the job
- * responsible, or to 0 if the answer depends on an in-progress transaction (possible only if
- * ctx->wait is false). Also sets ctx->owner and, if there is no live owner, ctx->conflicts.
+ * Return true if a key is neither in use nor reserved. Otherwise, set *owner_id to the job that
+ * owns or has reserved it. If ctx->wait is false and the answer depends on an in-progress
+ * transaction, return false and set *owner_id to 0.
+ *
+ * Also sets ctx->owner. If no live job owns the key, sets ctx->conflicts too.
  */
 bool
 unique_key_is_free(UniqueKeyContext *ctx, const text *key, int64 *owner_id)
@@ -176,9 +179,9 @@ lock_row(StoreTable *table, TupleTableSlot *row, bool wait)
 }
 
 /*
- * Lock the conflicting jobs found by the last lookup: the key's dead owner, and a previous owner
- * that is still active. Returns false if either was concurrently modified, or is locked and
- * ctx->wait is false.
+ * Lock the conflicting jobs found by the last lookup. There can be two: a dead job that owns the
+ * key, and a previous owner that is still running. Returns false if either was concurrently
+ * modified. If ctx->wait is false, also returns false rather than waiting for a lock.
  */
 bool
 unique_key_lock_conflicts(UniqueKeyContext *ctx)
@@ -216,10 +219,12 @@ conflicts_unchanged(void *arg, TupleTableSlot *row)
 }
 
 /*
- * Insert a job as the key's new owner, and mark any dead owner as outdated. "row" must come from
- * store_insert_slot(), and the caller must have called unique_key_lock_conflicts(). Returns false,
- * without inserting the job, if the key has gained an owner or its conflicts have changed since the
- * lookup.
+ * Insert a job as the key's new owner. If a dead job owned the key, mark that job as outdated.
+ * "row" must come from store_insert_slot(), and the caller must have called
+ * unique_key_lock_conflicts().
+ *
+ * If another job has taken the key since the lookup, or ctx->conflicts is out of date, returns
+ * false without inserting the job.
  */
 bool
 unique_key_insert_owner(UniqueKeyContext *ctx, TupleTableSlot *row)
@@ -230,7 +235,10 @@ unique_key_insert_owner(UniqueKeyContext *ctx, TupleTableSlot *row)
 							   conflicts_unchanged, ctx);
 }
 
-/* If the last lookup found another job's reservation, return its end time, else DT_NOBEGIN. */
+/*
+ * If the last lookup found that a job other than job_id has reserved the key, return the time when
+ * that reservation ends. Otherwise return DT_NOBEGIN.
+ */
 TimestampTz
 unique_key_reserved_until(const UniqueKeyContext *ctx, int64 job_id)
 {
@@ -241,9 +249,9 @@ unique_key_reserved_until(const UniqueKeyContext *ctx, int64 job_id)
 }
 
 /*
- * Reserve a key for its owner. The reservation starts now, or when another job's current
- * reservation ends. The caller must hold the key's index entry, and must have looked up the
- * conflicts after acquiring it.
+ * Reserve a unique key for job_id, which owns it. If another job currently has the key reserved,
+ * the new reservation starts when that one ends; otherwise it starts now. The caller must hold the
+ * key's index entry, and must have looked up the conflicts after acquiring it.
  */
 void
 unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id, TimestampTz now,

@@ -7,7 +7,10 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* Uses of a unique key other than by a live owner. Job IDs are 0 if there is no such job. */
+/*
+ * Even if no live job owns a unique key, a new job can conflict with a dead job, a previous owner
+ * that is still running, or a reservation. A job ID of 0 means no conflict of that kind.
+ */
 typedef struct UniqueKeyConflicts
 {
 	int64 dead_job_id; /* dead job that still owns the key */
@@ -24,7 +27,7 @@ typedef struct UniqueKeyContext
 	UniqueLookup lookup;
 	StoreTable *dead_letter;
 	StoreTable *unique_window;
-	/* Each of these flags is false if no key has that kind of conflict. */
+	/* Which kinds of conflicts might exist? If a flag is false, lookups skip that check. */
 	bool has_dead_jobs;
 	bool has_outgoing_jobs;
 	bool has_reservations;

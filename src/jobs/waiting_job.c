@@ -3,8 +3,8 @@
  * waiting_job.c
  *		Removes a waiting job from the ready table, the delayed table or its group's backlog.
  *
- * The caller passes the job's row and the snapshot it was read with. That snapshot sees a live job
- * in exactly one location, and any later state change deletes the row in that location. If we
+ * The caller passes the job's row and the snapshot it was read with. In that snapshot, a waiting
+ * job has exactly one ticket or backlog row, which any later state change must delete. If we
  * succeed in deleting that row ourselves, the job can't have changed since the snapshot, so there's
  * no need to refetch it.
  *
@@ -20,7 +20,10 @@
 #include "jobs/waiting_job.h"
 #include "transaction/xact.h"
 
-/* Delete a row. Returns JOB_REMOVE_BUSY if it has changed, or is locked and "wait" is false. */
+/*
+ * Delete a row. Returns JOB_REMOVE_BUSY if the row was concurrently modified, or if it is locked
+ * and "wait" is false.
+ */
 static JobRemoveResult
 remove_row(StoreTable *table, ItemPointer tid, Snapshot snapshot, bool wait)
 {
@@ -135,7 +138,10 @@ waiting_job_remove_delayed(JobTables *tables, QueueInfo *queue, TupleTableSlot *
 	return result;
 }
 
-/* Restore a job's position in its group's backlog, or among the jobs joining it at commit. */
+/*
+ * Put a job back at its old position in its group's backlog. If it hadn't been added to the backlog
+ * yet, arrange to add it at commit instead.
+ */
 static void
 restore_to_group(QueueInfo *queue, TupleTableSlot *job, const WaitingJobLocation *location)
 {

@@ -15,7 +15,8 @@ typedef struct WaitingJobLocation
 	bool in_backlog;        /* was in its group's backlog; see backlog_row */
 	bool joins_at_commit;   /* was going to join its group at commit; see backlog_row */
 	BacklogRow backlog_row;
-	Ticket ticket; /* ready or delayed ticket, if any; seq is 0 unless ready */
+	/* The job's ticket, if it had one. ticket.seq is 0 unless it was a ready ticket. */
+	Ticket ticket;
 } WaitingJobLocation;
 
 typedef enum JobRemoveResult

@@ -41,9 +41,9 @@
 #include "transaction/xact.h"
 
 /*
- * The order in which lanes of the same priority are scanned, for 16 consecutive claims. The suspect
- * lanes always come first. Of the others, requeued jobs lead in most claims, and groups with a long
- * backlog lead once and otherwise come last.
+ * The order in which to scan lanes of the same priority. Successive claims cycle through these 16
+ * rows. The suspect lanes always come first, usually followed by requeued jobs (LANE_RETURNED).
+ * Groups with a long backlog (LANE_BULK) come last, except in the final row.
  */
 static const JobqLane lane_orders[][NUM_LANES] = {
 	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_FRESH, LANE_GROUP, LANE_BULK},
@@ -78,7 +78,10 @@ static const JobqLane lane_orders[][NUM_LANES] = {
 
 #define BEFORE_FIRST_PRIORITY (PG_INT16_MIN - 1)
 
-/* Working state for a claim, or for a probe, which only checks whether a ticket is available */
+/*
+ * Working state for a claim. Also used for a "probe", which checks whether a ticket is available
+ * without claiming it.
+ */
 typedef struct ClaimState
 {
 	DbSlot *db;
@@ -94,7 +97,8 @@ typedef struct ClaimState
 	ClaimBudget *budget;
 	GroupFilter group_filter;
 	const int16 *priority_bound;
-	bool single_lease; /* claim from one group only, or only ungrouped jobs */
+	/* If true, the claimed jobs must either all belong to one group or all be ungrouped. */
+	bool single_lease;
 	GroupClaimState group;
 	ParallelClaimState parallel;
 	bool group_deferred;         /* we hold a group's ticket but got none of its jobs */
@@ -123,9 +127,9 @@ rollback_limit_reached(ClaimState *claim, const Ticket *ticket)
 }
 
 /*
- * Check whether the worker's suspect quota allows claiming a ticket from a suspect lane. Sets
- * ticket->crashes if the job really is a suspect; it might not be if a group's first job has
- * changed since the ticket was written.
+ * Check whether the worker's suspect quota allows claiming a ticket from a suspect lane. If the job
+ * is a suspect, also set ticket->crashes. The lane alone doesn't prove that it is, because a
+ * group's first job may have changed since the ticket was written.
  */
 static bool
 fits_suspect_quota(ClaimState *claim, Snapshot snapshot, Ticket *ticket)
@@ -155,8 +159,9 @@ count_claimed_group_jobs(ClaimState *claim, int n)
 }
 
 /*
- * Claim one turn's worth of jobs from a group whose ticket we have just deleted. The jobs' tickets
- * are stored starting at *ticket, overwriting the group's. Returns true if the claim is now full.
+ * Claim the next jobs from a group's backlog. The caller has just deleted the group's ticket,
+ * *ticket. The claimed jobs' tickets are stored starting at that address, overwriting it. Returns
+ * true if the claim is now full.
  */
 static bool
 claim_group_jobs(ClaimState *claim, Ticket *ticket)
@@ -240,7 +245,8 @@ try_claim_ticket(ClaimState *claim, Snapshot snapshot, TupleTableSlot *slot, int
  *
  * A btree scan reads all matching entries on a leaf page before returning the first, and that
  * dominates the cost of a small claim. We therefore aim for a range that holds about as many
- * tickets as we need, based on how many sequence numbers per job the previous claim covered.
+ * tickets as we need. To estimate its width, we use the average spacing between sequence numbers in
+ * the previous claim.
  */
 static int64
 initial_scan_end(const ClaimState *claim, const CursorScan *scan)
@@ -287,8 +293,8 @@ scan_tail(ClaimState *claim, int lane, CursorScan *scan, Snapshot snapshot, int6
 }
 
 /*
- * Scan the ranges behind the cursor that need a rescan (its open intervals), and then the tickets
- * beyond the cursor. Records our progress in *scan.
+ * Scan a lane for tickets, recording our progress in *scan. First rescan open_intervals, the ranges
+ * that the cursor has passed but that may still contain tickets. Then scan forward from the cursor.
  */
 static void
 scan_lane(ClaimState *claim, int lane, CursorScan *scan)
@@ -352,8 +358,9 @@ scan_reserved_range(ClaimState *claim, int lane, CursorRange *range)
 }
 
 /*
- * Reserve and scan ranges that no concurrent claim is scanning. Returns true if try_claim_ticket()
- * stopped the scan, or false if there are no more ranges to reserve.
+ * Scan a lane one range of sequence numbers at a time. Each range is reserved first, so that
+ * concurrent claims don't compete for the same tickets. Returns true if try_claim_ticket() stopped
+ * the scan, or false if there are no more ranges to reserve.
  */
 static bool
 scan_reserved_ranges(ClaimState *claim, int lane, CursorScan *scan)
@@ -412,7 +419,10 @@ next_priority(ClaimState *claim, int lane, int prev_priority, CursorScan *scan)
 	return true;
 }
 
-/* Initialize a new cursor's highest sequence number, which claims need to reserve ranges. */
+/*
+ * Find the highest ticket sequence number, and store it in a new cursor. Concurrent claims need
+ * this value to divide the lane into ranges.
+ */
 static void
 init_cursor_max_seq(ClaimState *claim, const CursorScan *scan, Snapshot snapshot)
 {
@@ -428,8 +438,8 @@ init_cursor_max_seq(ClaimState *claim, const CursorScan *scan, Snapshot snapshot
 }
 
 /*
- * Create a cursor for each of the lane's priorities found in the index. This is needed after a
- * restart, when existing tickets have no cursors.
+ * Create a cursor for each priority that has tickets in this lane. This is needed after a restart,
+ * because tickets survive it but cursors don't.
  */
 static void
 init_lane_cursors(ClaimState *claim, int lane)
@@ -493,7 +503,7 @@ must_promote_due_tickets(ClaimState *claim, TimestampTz *from)
 	return true;
 }
 
-/* Does the queue have an unlocked due ticket? Used by probes. */
+/* Check whether the queue has a delayed ticket that is due and not locked. Claims nothing. */
 static bool
 has_due_ticket(ClaimState *claim, TimestampTz from)
 {
@@ -522,7 +532,7 @@ has_due_ticket(ClaimState *claim, TimestampTz from)
 	return found;
 }
 
-/* Is this lane ruled out by what we have claimed or skipped so far? */
+/* Return true if this claim can no longer accept tickets from the lane. */
 static bool
 should_skip_lane(const ClaimState *claim, int lane)
 {
@@ -542,7 +552,10 @@ begin_lane_scans(ClaimState *claim, CursorScan *scans, bool *has_tickets)
 							next_priority(claim, lane, BEFORE_FIRST_PRIORITY, &scans[lane]);
 }
 
-/* Scan one priority of a lane. Advance its cursor unless this is a probe or test transaction. */
+/*
+ * Scan a lane's tickets at one priority, and advance the cursor past them. The cursor is left alone
+ * if probe_only is set or we are in a test transaction.
+ */
 static void
 scan_and_advance_cursor(ClaimState *claim, int lane, CursorScan *scan)
 {
@@ -556,8 +569,9 @@ scan_and_advance_cursor(ClaimState *claim, int lane, CursorScan *scan)
 }
 
 /*
- * For aging, find the lane with the oldest ticket of any priority, judging by cursor positions, and
- * point its scan at that priority. Returns -1 if there are no tickets.
+ * Find the lane with the oldest ticket, regardless of priority, and set up its scan for that
+ * ticket's priority. This implements priority aging. Ticket age is estimated from the cursor
+ * positions. Returns the lane, or -1 if there are no tickets.
  */
 static int
 find_oldest_lane(ClaimState *claim, const JobqLane *order, CursorScan *scans, bool *has_tickets)
@@ -633,8 +647,8 @@ claim_ready_tickets(ClaimState *claim)
 				best = lane;
 		}
 		/*
-		 * We may still hold the tickets of parallel groups that have more jobs. Claim from those
-		 * groups again once no other tickets remain at their priority.
+		 * If a parallel group had more jobs available, we may still be holding its ticket. Claim
+		 * more jobs from such groups once no other tickets remain at their priority.
 		 */
 		if (claim->parallel.held_groups != NIL &&
 			count_claimed_group_jobs(
@@ -716,8 +730,8 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 }
 
 /*
- * Record that a worker asked for jobs while the queue was paused or at a limit. Otherwise,
- * problems() would report that the queue has no workers as soon as jobs can start again.
+ * Record that a worker asked for jobs while the queue was paused or throttled. Without this, when
+ * the queue resumed, problems() would wrongly report that it has no workers.
  */
 void
 claim_record_throttled(QueueInfo *queue)

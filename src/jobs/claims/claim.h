@@ -19,11 +19,12 @@ typedef struct ClaimRequest
 	ClaimBudget *budget; /* NULL if unlimited */
 	int group_batch;     /* max jobs per lease for a group of weight 1 */
 	GroupFilter group_filter;
-	const int16 *priority_bound; /* if not NULL, claim only priority numbers below this */
+	/* If not NULL, claim a job only if its priority number is less than *priority_bound. */
+	const int16 *priority_bound;
 	/*
 	 * When there is no scheduler, a claim promotes due tickets and reclaims expired leases itself.
-	 * If this flag is set, it does so for groups too. Their tickets then stay locked until end of
-	 * transaction.
+	 * If this flag is set, that includes group tickets and group leases. The groups' tickets then
+	 * stay locked until end of transaction.
 	 */
 	bool maintain_groups;
 	int64 lease_usecs; /* lease duration, or 0 for the queue's or group's default */

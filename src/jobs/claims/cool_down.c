@@ -3,12 +3,12 @@
  * cool_down.c
  *		Cool-downs: periods during which a queue or group starts no jobs.
  *
- * A cool-down is a row in jobq_internal.cool_down. It reaches sessions the same way as a settings
- * change, so it adds no cost to claims on other queues or at other times. The table has no unique
- * key, so workers never block each other. The latest end time wins.
+ * A cool-down is a row in jobq_internal.cool_down. Sessions learn of it the same way as a settings
+ * change, so claims incur no overhead unless their queue has a cool-down. The table has no unique
+ * key, so workers never block each other. If cool-downs overlap, the latest end time wins.
  *
- * A queue's last row is kept after it expires, because the queue's rate limits only start to refill
- * from that time (rate.c). The scheduler deletes expired group rows.
+ * When a queue-wide cool-down expires, we keep its row, because the queue's rate limits start to
+ * refill from its end time (rate.c). The scheduler deletes expired group cool-downs.
  *
  *-------------------------------------------------------------------------
  */

@@ -3,11 +3,11 @@
  * crash.c
  *		Per-job crash counting.
  *
- * A crash is an attempt that reports no result. One poison job can crash every job on its worker,
- * and the server cannot tell which job was to blame. A crashed attempt therefore gets a number and
- * a jobq_internal.failure row, but does not count toward the limit (attempts.h). Instead, each job
- * counts its consecutive crashes. suspect.c separates jobs that crash repeatedly, until the culprit
- * crashes alone.
+ * An attempt counts as a crash if the worker never reports a result. One poison job can crash every
+ * job on its worker, and the server cannot tell which job was to blame. A crashed attempt therefore
+ * does not count toward max_attempts (attempts.h), although it still gets an attempt number and a
+ * jobq_internal.failure row. Instead, we count each job's consecutive crashes. If jobs crash
+ * repeatedly, suspect.c keeps them apart until the culprit is isolated.
  *
  * As in transition.c, the caller must own the job. On return, the job's slot holds the updated
  * tuple.

@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * drained_worker.c
- *		Workers that get no more jobs, because drain_worker() was called for them.
+ *		Checking whether a worker has been drained and should get no more jobs.
  *
- * A row in jobq_internal.draining_worker marks the worker as drained. The mark applies only to
- * sessions that started before the call, so a new process with the same name, such as a restarted
- * pod, does get jobs. After a server restart every session is new, so no mark applies.
+ * drain_worker() marks a worker as drained by adding a row to jobq_internal.draining_worker. The
+ * row affects a session only if the session started before that call. A new process with the same
+ * name, such as a restarted pod, therefore gets jobs as usual. After a server restart every session
+ * is new, so existing rows have no effect.
  *
  *-------------------------------------------------------------------------
  */

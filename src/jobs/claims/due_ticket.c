@@ -26,7 +26,10 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* Record new ready tickets for publishing to the claim cursors, one range per lane and priority. */
+/*
+ * Remember the new ready tickets, so that the claim cursors are told about them at commit. We
+ * record one range of sequence numbers for each lane and priority.
+ */
 static void
 record_ready_tickets(QueueInfo *queue, Ticket *tickets, int n)
 {
@@ -161,12 +164,12 @@ assign_lanes(Ticket *tickets, int n)
 }
 
 /*
- * Promote due tickets, which the caller must have deleted from jobq_internal.delayed and must pass
- * in order of due time.
+ * Promote due tickets. The caller must already have deleted them from jobq_internal.delayed, and
+ * the array must be sorted by due time.
  *
  * Tickets of ungrouped jobs are inserted into jobq_internal.ready and moved to the front of the
- * array, and we return their number. Adding jobs to group backlogs and returning group tickets is
- * deferred until commit.
+ * array. Returns the number of tickets inserted. Grouped jobs and group tickets are handled later,
+ * at commit.
  */
 int
 due_ticket_promote(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *tickets, int n)

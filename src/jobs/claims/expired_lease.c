@@ -3,10 +3,11 @@
  * expired_lease.c
  *		Reclaiming leases that have expired or whose session has exited.
  *
- * We lock the lease row and then its job rows, never waiting. Only a snapshot taken after that
- * shows reliably which jobs are still unfinished. If another transaction has locked the lease or
- * any of its jobs, we skip the lease. Shared leases are the exception, because their jobs must not
- * hold each other up: we reclaim the unlocked jobs and keep the lease row for the rest.
+ * We lock the lease row and then its job rows, without waiting. We then take a new snapshot to see
+ * which jobs are still unfinished; an earlier snapshot could be out of date. If another transaction
+ * has locked the lease or any of its jobs, we skip the lease. The exception is a lease with several
+ * ungrouped jobs, which must not hold each other up. In that case, we reclaim the unlocked jobs and
+ * keep the lease row for the rest.
  *
  * Normally the scheduler reclaims leases for all queues (reclaim_leases.c). When it is not running,
  * dequeue reclaims the leases of its own queue.
@@ -58,9 +59,9 @@ can_reclaim_partially(const Lease *row)
 }
 
 /*
- * Set row->locked_jobs_mask to the lease's jobs that other transactions have locked. If "lock" is
- * true, also lock the remaining jobs. Returns false if, because of conflicting locks, none of the
- * jobs can be reclaimed.
+ * Find which of the lease's jobs are locked by other transactions, and record them in
+ * row->locked_jobs_mask. If "lock" is true, lock the remaining jobs ourselves. Returns false if
+ * conflicting locks leave us with no jobs to reclaim.
  */
 static bool
 check_job_locks(Lease *row, bool lock)
@@ -91,7 +92,7 @@ check_job_locks(Lease *row, bool lock)
 
 /*
  * Recheck that the lease has expired, allowing for concurrent extensions and grace periods. The
- * caller must hold the lease's row lock or its expiry lock.
+ * caller must have locked the lease, either by locking its row or with store_expiry_try_lock().
  */
 static bool
 lease_has_expired(StoreTable *lease_table, const Lease *row)
@@ -187,7 +188,10 @@ expired_lease_lock(StoreTable *lease_table, Lease *rows, int n, void (*on_busy)(
 	return lock_leases(lease_table, rows, n, false, on_busy);
 }
 
-/* Like expired_lease_lock(), but for leases whose session has exited, whether expired or not. */
+/*
+ * Like expired_lease_lock(), but for orphaned leases. Their sessions have exited, so the leases
+ * need not have expired.
+ */
 int
 expired_lease_lock_orphans(StoreTable *lease_table, Lease *rows, int n,
 						   void (*on_busy)(TimestampTz ends))
@@ -236,7 +240,7 @@ build_expiry_error(const Lease *row, TupleTableSlot *job)
 
 /*
  * Build the JobFailure for a job whose lease has expired, and record a crash if "crashed" is true.
- * A crash that doesn't use up an attempt is retried immediately.
+ * If the crash doesn't count toward max_attempts, the job is retried without a delay.
  */
 static JobFailure
 build_expiry_failure(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
@@ -257,8 +261,9 @@ build_expiry_failure(JobTables *tables, QueueInfo *queue, const Lease *row, Tupl
 }
 
 /*
- * Reclaim the unfinished jobs of an ungrouped lease, and return their number. Superseded and
- * cancel-requested jobs are cancelled; the rest get a failed attempt.
+ * Reclaim the unfinished jobs of an ungrouped lease, and return the number of jobs reclaimed. If a
+ * job was superseded or has a pending cancel request, we cancel it. Otherwise we record a failed
+ * attempt.
  *
  * An executor runs its jobs sequentially, so only the first unfinished job can have started. The
  * later jobs are requeued without using an attempt.
@@ -298,8 +303,8 @@ reclaim_ungrouped_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot
 }
 
 /*
- * Reclaim the unfinished jobs of a group lease, and return their number. The first is cancelled or
- * gets a failed attempt, and the rest go back to the backlog.
+ * Reclaim the unfinished jobs of a group lease, and return the number of jobs reclaimed. We fail or
+ * cancel the first unfinished job, and return the rest to the group's backlog.
  *
  * Late completion is allowed only if there is just one unfinished job. Otherwise the worker would
  * go on to its next job, which another worker might have claimed by then.
@@ -317,8 +322,8 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 		last--;
 	group_lease_begin_release(&release, tables, queue, row);
 	/*
-	 * Give the group's ticket a new sequence number. If we were called from a dequeue, it can claim
-	 * a ticket inserted by its own transaction only if the number is newly allocated.
+	 * Give the group's ticket a new sequence number, so that a dequeue in progress can claim it.
+	 * dequeue skips its own transaction's tickets unless their numbers were just allocated.
 	 */
 	release.ticket_return.return_seq = 0;
 	for (int i = 0; i < row->njobs; i++)
@@ -352,8 +357,8 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 }
 
 /*
- * Reclaim the jobs of a lease we have locked, and return their number. The lease row is deleted
- * unless row->keep_lease_row is set.
+ * Reclaim a lease's jobs, and return the number of jobs reclaimed. The caller must have locked the
+ * lease. The lease row is deleted unless row->keep_lease_row is set.
  */
 static int
 reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot snapshot,
@@ -378,7 +383,7 @@ reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot s
 		xact_add_to_counter(queue, COUNT_ACTIVE, -unfinished);
 	if (row->keep_lease_row)
 		return unfinished;
-	/* Don't count a live worker's timeouts, since this counter drives alerts about crashes. */
+	/* This counter drives crash alerts, so skip it if the worker is alive and merely timed out. */
 	if (unfinished > 0 && (row->session < 0 || counts_as_crash(row, true)))
 	{
 		xact_add_to_counter(queue, TOTAL_EXPIRED_LEASES, 1);

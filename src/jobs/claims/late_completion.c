@@ -240,8 +240,8 @@ late_completion_revoke_token(TupleTableSlot *job)
 }
 
 /*
- * Finish the job of an item whose lease was not found. The job is failed if item->failure is set,
- * and completed otherwise.
+ * Try to finish a job even though its lease no longer exists. The job is failed if item->failure is
+ * set, and completed otherwise.
  *
  * On success, returns the same status as if the lease had still been valid. Returns ITEM_LOST if
  * the token isn't from the job's latest lease or the job has since been claimed or modified, and

@@ -260,8 +260,8 @@ affected_jobs_mask(const LeaseEntry *entry, bool is_completion)
 }
 
 /*
- * Return the XID of another transaction that has locked a job in affected_jobs_mask(), or
- * InvalidTransactionId if there is none.
+ * If another transaction has locked any of the jobs in affected_jobs_mask(), return its XID.
+ * Otherwise return InvalidTransactionId.
  */
 static TransactionId
 find_job_lock_holder(const LeaseEntry *entry, bool is_completion)
@@ -283,9 +283,9 @@ find_job_lock_holder(const LeaseEntry *entry, bool is_completion)
 }
 
 /*
- * Look up one lease, and lock or delete it as "intent" requires. We always wait for a group lease.
- * Ungrouped jobs can finish without the lease lock, so we wait for their lease only if may_wait is
- * true.
+ * Look up one lease, and lock or delete it as "intent" requires. If another transaction has locked
+ * a group lease, we always wait. For other leases we wait only if may_wait is true, since ungrouped
+ * jobs can be finished without the lease lock.
  */
 static void
 acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool may_wait)
@@ -303,8 +303,9 @@ acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool
 			return;
 		DEBUG_POINT("lease-found");
 		/*
-		 * Wait for job locks before locking the lease. A transaction that holds one of the group's
-		 * jobs may need the lease for the next job, and would deadlock with us.
+		 * Wait for job locks before locking the lease. If another transaction has locked one of
+		 * these jobs, it may need the lease lock to finish the next job, and would deadlock with
+		 * us.
 		 */
 		if (entry->lease.group_id > 0 && entry->lease.njobs > 1 && intent != LEASE_INTENT_READ &&
 			store_wait_for_xact(find_job_lock_holder(entry, intent == LEASE_INTENT_COMPLETE)))
@@ -353,7 +354,10 @@ lease_list_acquire(LeaseList *list, LeaseItem *items, int n, LeaseIntent intent)
 	}
 }
 
-/* Fill "jobs" with the jobs in affected_jobs_mask() that are still active, and return the count. */
+/*
+ * Find which of the jobs in affected_jobs_mask() are still active, and store them in "jobs".
+ * Returns the number of jobs found.
+ */
 static int
 find_jobs_to_lock(const LeaseEntry *entry, StoreTable *job_table, TupleTableSlot *slot,
 				  bool is_completion, JobToLock *jobs)

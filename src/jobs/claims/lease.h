@@ -1,4 +1,4 @@
-/* lease.h: finds and locks leases by token, and deletes a lease along with its last job */
+/* lease.h: looking up and locking leases by token, and deleting them once they are empty */
 #ifndef JOBQ_LEASE_H
 #define JOBQ_LEASE_H
 
@@ -46,12 +46,14 @@ typedef struct LeaseItem
 	bool skip_privilege_check; /* true for internal calls */
 } LeaseItem;
 
-/* A lease, and all the items that carry its token */
+/* A lease, and all the LeaseItems that refer to it */
 struct LeaseEntry
 {
 	Lease lease;
-	bool deleted;        /* we deleted the lease, as the items cover all its jobs */
-	bool needs_delete;   /* group lease to be deleted by lease_delete_empty() */
+	/* True if we deleted the lease row because this call is finishing all of its jobs. */
+	bool deleted;
+	/* For a group lease, true if lease_delete_empty() should delete the row. */
+	bool needs_delete;
 	uint64 matched_mask; /* bitmask of the lease's jobs that the items refer to */
 	LeaseItem **items;
 	int nitems;
@@ -64,13 +66,16 @@ typedef enum LeaseIntent
 	LEASE_INTENT_READ,
 	/* Jobs may be finished later. Group leases are locked exclusively. */
 	LEASE_INTENT_LOCK,
-	/* Like LEASE_INTENT_LOCK, but a lease is deleted if the items cover all its jobs. */
+	/* Like LEASE_INTENT_LOCK, but if all of a lease's jobs are finishing, delete the lease. */
 	LEASE_INTENT_FINISH,
-	/* Like LEASE_INTENT_FINISH, but a group's later jobs stay in the lease. */
+	/*
+	 * Like LEASE_INTENT_FINISH, but the remaining jobs in a group lease stay active instead of
+	 * returning to the backlog.
+	 */
 	LEASE_INTENT_COMPLETE
 } LeaseIntent;
 
-/* The items of one call, grouped by lease */
+/* The (job ID, token) pairs passed to one SQL function call, grouped by lease */
 typedef struct LeaseList
 {
 	StoreTable *lease_table;

@@ -3,25 +3,27 @@
  * limit.c
  *		Queue concurrency limits, and the earliest time at which the next job may start.
  *
- * Only leased jobs count, and their number is the sum of two counters in the queue's slot. The
- * first counts active jobs, and is updated once a commit is visible. The second, num_reserved_jobs,
- * counts the jobs that open transactions have claimed or may still claim: a transaction reserves
- * capacity before it looks for jobs. At transaction end, both counters change under one mutex, so
- * their sum never undercounts.
+ * The concurrency limit applies to leased jobs. We count them by adding two counters in the queue's
+ * shared memory slot. The first counts active jobs, and is updated after commit. The second,
+ * num_reserved_jobs, covers uncommitted claims: a transaction adds to it to reserve capacity before
+ * looking for jobs. At transaction end, both counters change under one mutex, so their sum is never
+ * too low.
  *
- * Claims reserve capacity even in an unlimited queue, because a limit could be set before they
- * commit. The reservation is made before taking the snapshot. Thus either claims that use the new
- * limit see our reservation, or our snapshot sees the new limit and we start over (see
- * queue_is_stale()).
+ * We reserve capacity even if the queue has no limit, because a limit could be set before we
+ * commit. The reservation is made before taking the snapshot. If our snapshot sees the new limit,
+ * we start over (see queue_is_stale()). If it doesn't, any claim that enforces the new limit is
+ * sure to see our reservation.
  *
  * After a server start, the active count is inexact until the scheduler has recounted from the
  * tables. In the meantime, each claim counts leased jobs itself, using a snapshot taken after its
- * reservation. Every concurrent claim is then either visible or still reserved, or both.
+ * reservation. This can't miss a concurrent claim: either the snapshot sees that claim's leases, or
+ * the claim still had a reservation.
  *
- * Queues in excess of jobq.max_queues have no slot. Their claims hold a shared lock in place of a
- * reservation, and a claim that is subject to a limit gets no jobs while another transaction holds
- * that lock. Such a queue can obtain a slot or join a shared limit at any time, so once slots have
- * run out, every limited claim checks for these locks and counts from the tables.
+ * If there are more queues than jobq.max_queues, some get no slot. A claim on such a queue holds a
+ * shared lock instead of a reservation. While it does, other claims under the same limit get no
+ * jobs. The queue can obtain a slot or join a shared limit at any time. Therefore, once slots have
+ * run out, enforcing any concurrency limit requires checking for these locks and counting jobs from
+ * the tables.
  *
  * Queues with the same limit_name share a limit: each compares the total number of jobs running in
  * all of them against its own concurrency setting.
@@ -44,8 +46,8 @@
 #include "transaction/xact.h"
 
 /*
- * objsubid of the lock that claims take when their queue has no shared memory slot. It must differ
- * from the values used in queues.c and queue_drop.h.
+ * If a queue has no shared memory slot, claims take a lock with this objsubid. It must differ from
+ * the values used in queues.c and queue_drop.h.
  */
 #define CLAIM_LOCK_SUBID 5
 
@@ -130,7 +132,10 @@ claim_lock_tag(int32 queue_id)
 	return tag;
 }
 
-/* Has another open transaction claimed from this queue while the queue had no slot? */
+/*
+ * Return true if another transaction holds the queue's claim lock. That means it has an uncommitted
+ * claim, made while the queue had no shared memory slot.
+ */
 static bool
 claim_lock_held_by_others(int32 queue_id)
 {
@@ -143,9 +148,9 @@ claim_lock_held_by_others(int32 queue_id)
 }
 
 /*
- * Return true if our count of the jobs under this queue's limit may be too low. Another
- * transaction's uncommitted claim is invisible in the tables, and it isn't counted in shared memory
- * either if its queue had no slot.
+ * Return true if we may be undercounting the jobs that use this queue's concurrency limit. We can't
+ * see another transaction's uncommitted claim in the tables. If its queue had no slot, the claim
+ * isn't counted in shared memory either.
  */
 static bool
 has_uncounted_claims(const QueueInfo *queue)
@@ -305,11 +310,12 @@ limit_next_start_time(QueueInfo *queue)
 }
 
 /*
- * Like limit_next_start_time(), but returns DT_NOBEGIN while a claim is in progress under the rate
- * limit. Must be called in a transaction.
+ * Like limit_next_start_time(), but returns DT_NOBEGIN if the queue is rate-limited and a claim is
+ * still uncommitted. Must be called in a transaction.
  *
- * A claim charges the rate limit before its leases become visible. If we return an actual time, the
- * caller can rely on a new snapshot seeing the lease of every job charged so far.
+ * This is needed because a claim uses up rate limit capacity before its leases become visible. If
+ * the result is not DT_NOBEGIN, a new snapshot will see the leases of all jobs that have been
+ * charged to the limit.
  */
 TimestampTz
 limit_stable_next_start_time(QueueInfo *queue)

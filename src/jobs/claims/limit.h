@@ -19,7 +19,11 @@ limit_in_cool_down(const QueueInfo *queue)
 typedef struct LimitReservation
 {
 	int njobs;
-	bool in_shmem; /* false if the queue had no slot, so we hold its claim lock instead */
+	/*
+	 * True if the reservation is recorded in the queue's shared memory slot. If the queue had no
+	 * slot, we hold its claim lock instead.
+	 */
+	bool in_shmem;
 } LimitReservation;
 
 extern LimitReservation limit_reserve(QueueInfo *queue, int nrequested);

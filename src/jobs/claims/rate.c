@@ -4,10 +4,11 @@
  *		Rate limits, which cap the total cost of the jobs that a queue starts per interval.
  *
  * This is the generic cell rate algorithm. Starting a job advances a timestamp, the watermark
- * (RateUsage.current), by the job's cost times usecs_per_unit. The watermark's lead over the clock,
- * in cost units, is called the debt. A job may start while the debt is less than the burst size. It
- * is charged in full even if that overdraws the limit, so cheap jobs cannot starve an expensive
- * one. rate_clamp_cost() caps the overdraft, and resume_queue() clears it.
+ * (RateUsage.current), by the job's cost times usecs_per_unit. The "debt" is how far the watermark
+ * is ahead of the current time, converted to cost units. A job may start while the debt is less
+ * than the burst size. The job is charged in full even if that overdraws the limit, so cheap jobs
+ * cannot starve an expensive one. rate_clamp_cost() caps the overdraft, and resume_queue() clears
+ * it.
  *
  * We don't know a job's cost until we have claimed it, so concurrent claims could each overdraw the
  * limit by one job. To prevent that, they are serialized by a lock, which is held during the scan
@@ -16,10 +17,10 @@
  * Queues with the same limit_name also share a rate limit. A job must fit within both its queue's
  * limit and the shared one, and counts against both. Each slot has a copy of the shared watermark.
  *
- * To survive restarts, jobq_internal.queue_rate stores an upper bound on the watermark. A claim
- * that exceeds the bound inserts a new row and commits synchronously. The new bound includes a
- * margin, so most claims write nothing. The scheduler deletes obsolete rows, and removes the margin
- * at shutdown (maintenance/save_rates.c).
+ * To enforce the limit across restarts, we store an upper bound on the watermark in
+ * jobq_internal.queue_rate. If a claim moves the watermark past that bound, it inserts a new row
+ * and commits synchronously. The new bound includes a margin, so most claims write nothing. The
+ * scheduler deletes obsolete rows, and removes the margin at shutdown (maintenance/save_rates.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -49,8 +50,9 @@
 #define SHARED_RATE_LOCK_SUBID 17
 
 /*
- * We save a watermark somewhat ahead of its true value, so that most claims needn't save it again.
- * The margin is a fixed time or a fraction of the burst size, whichever is larger.
+ * When saving a rate limit's usage to disk, we overstate it by a margin, so that most claims
+ * needn't save it again. The margin is a fixed time or a fraction of the burst size, whichever is
+ * larger.
  */
 #define SAVE_MARGIN_USECS USECS_PER_SEC
 #define SAVE_MARGIN_BURST_FRACTION (1.0 / 16)
@@ -65,7 +67,8 @@ typedef struct DeferredRateChange
 	int64 new_cost;       /* cost to charge instead */
 	bool already_charged; /* a test transaction applied the charge immediately */
 	bool clears_debt;
-	RateWatermark saved_watermarks[NUM_RATES]; /* watermarks we saved; used_until is 0 if none */
+	/* The usage we wrote to jobq_internal.queue_rate. used_until is 0 if we wrote no row. */
+	RateWatermark saved_watermarks[NUM_RATES];
 } DeferredRateChange;
 
 DeferredList rate_changes = {NULL, sizeof(DeferredRateChange), 0, 0};
@@ -82,11 +85,12 @@ next_slot_sharing_rate(const QueueInfo *queue, RateKind kind, int *position)
 }
 
 /*
- * Convert a debt (cost that was charged and hasn't been replenished yet) to a watermark (the time
- * at which it will have been).
+ * Compute the time at which a rate limit will be back at full capacity. "debt" is the capacity
+ * currently used up, in cost units.
  *
- * time_to_debt() ignores any debt greater than "reach". We set that to twice the actual debt, to
- * tolerate small changes to the clock or the rate.
+ * The result's "reach" field is a sanity limit: if time_to_debt() later computes a larger debt, it
+ * discards the value. We set it to twice the actual debt, to tolerate small changes to the clock or
+ * the rate.
  */
 static RateWatermark
 debt_to_time(const RateLimit *rate, double debt, TimestampTz now)
@@ -96,8 +100,9 @@ debt_to_time(const RateLimit *rate, double debt, TimestampTz now)
 }
 
 /*
- * Inverse of debt_to_time(): return the cost that has yet to be replenished as of "now". If that
- * exceeds time->reach, the clock must have been set back or the rate raised, so we return zero.
+ * Inverse of debt_to_time(): return how much capacity is still used up at "now", in cost units. If
+ * that exceeds the sanity limit in time->reach, the clock must have been set back or the rate
+ * raised, so we return zero.
  */
 static double
 time_to_debt(const RateLimit *rate, const RateWatermark *time, TimestampTz now)
@@ -239,8 +244,8 @@ rate_load_state(QueueInfo *queue)
 }
 
 /*
- * Return the cost that the queue's rate limits allow right now. If that is 0, set *next_start to
- * the time when capacity becomes available.
+ * Return the capacity currently available under the queue's rate limits, in cost units. If there is
+ * none, set *next_start to the time when the next job may start.
  */
 static int64
 available_capacity(const QueueInfo *queue, TimestampTz *next_start)
@@ -274,8 +279,8 @@ available_capacity(const QueueInfo *queue, TimestampTz *next_start)
 }
 
 /*
- * Was the queue rate-limited until just now? Workers take a moment to retry, so for a short time we
- * still attribute waiting jobs to the rate limit.
+ * Return true if the rate limit stopped throttling the queue only a moment ago. Workers take a
+ * little while to retry, so any jobs that are still waiting should be attributed to the rate limit.
  */
 bool
 rate_was_recently_throttled(QueueInfo *queue)
@@ -320,9 +325,9 @@ set_rate_lock_tag(LOCKTAG *tag, const QueueInfo *queue)
 static LOCKTAG held_rate_lock;
 
 /*
- * Begin a claim in a rate-limited queue, waiting for concurrent claims under the same limits.
- * Returns the total cost that the limits allow. The caller must stop claiming once its jobs' costs
- * add up to that much or more.
+ * Begin a claim in a rate-limited queue. If another claim is using the same limits, wait for it.
+ * Returns the available capacity, in cost units. The caller must stop claiming jobs once their
+ * total cost reaches that value.
  *
  * If the result is nonzero, the caller must either call rate_end_claim() in the same subtransaction
  * or roll that subtransaction back.
@@ -422,7 +427,10 @@ charge_cost(const QueueInfo *queue, int64 old_cost, int64 cost)
 	LWLockRelease(&jobq_shared->limit_lock);
 }
 
-/* Record a charge to apply at commit or, in a test transaction, to undo at abort. */
+/*
+ * Remember a rate limit charge, so that it is applied at commit. A test transaction applies its
+ * charges immediately, and uses this record to undo them at abort.
+ */
 static void
 record_charge(QueueInfo *queue, int64 old_cost, int64 cost)
 {
@@ -491,8 +499,9 @@ rate_is_overdrawn(const QueueInfo *queue, RateKind kind)
 }
 
 /*
- * For each rate limit whose usage exceeds its burst size, reduce the usage just enough to let one
- * job start. Then ask the scheduler to save the change. Cannot fail.
+ * If a rate limit's usage exceeds its burst size, reduce the usage just enough to let one job
+ * start. Do this for both the per-queue and the shared limit, and then ask the scheduler to save
+ * the change. Cannot fail.
  */
 static void
 clear_debt(DbSlot *db, const QueueInfo *queue)
@@ -514,9 +523,9 @@ clear_debt(DbSlot *db, const QueueInfo *queue)
 }
 
 /*
- * If expensive jobs have overdrawn the queue's own or shared rate limit, arrange to forgive the
- * excess at commit. A limit that is merely exhausted is left alone; otherwise, pausing and resuming
- * would let a queue exceed it.
+ * Expensive jobs can push a rate limit's usage above its burst size. If that has happened to the
+ * queue's own or shared limit, arrange to clear the excess at commit. Usage within the burst size
+ * is left alone; otherwise, pausing and resuming the queue would bypass the limit.
  */
 void
 rate_clear_debt(QueueInfo *queue)
@@ -546,7 +555,10 @@ rate_check_prepare(void)
 								"transaction.")));
 }
 
-/* Is the change's queue still rate-limited, and does it still own its slot? */
+/*
+ * Check that a deferred change still applies: the queue must still have a rate limit, and must
+ * still own its shared memory slot.
+ */
 static bool
 rate_change_is_valid(const DeferredRateChange *change)
 {
@@ -572,7 +584,10 @@ rate_at_abort(SubTransactionId subid)
 	}
 }
 
-/* A refund frees capacity earlier, so reset the wait timers of all queues that share the limit. */
+/*
+ * Make waiting workers recompute their wake-up times, in all queues that share the limit. After a
+ * cost refund, jobs can start sooner than the workers expected.
+ */
 static void
 reset_waiter_timers(DbSlot *db, const QueueInfo *queue)
 {

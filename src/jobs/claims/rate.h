@@ -1,4 +1,4 @@
-/* rate.h: caps the total cost of the jobs that a queue starts per interval */
+/* rate.h: queue rate limits, measured in job cost per interval */
 #ifndef JOBQ_RATE_H
 #define JOBQ_RATE_H
 

@@ -10,9 +10,8 @@
  * them all. An advisory lock would be less reliable, because the session could release it by
  * accident.
  *
- * Session keys mean nothing for a lease taken before the last server start or promotion. Such a
- * lease lasts until it expires, plus a grace period in which its worker can reconnect and extend
- * it.
+ * If a lease predates the last server start or promotion, we ignore its session key. Such a lease
+ * lasts until it expires, and its worker also gets a grace period to reconnect and extend it.
  *
  *-------------------------------------------------------------------------
  */
@@ -162,9 +161,12 @@ liveness_record_disk_full(DbSlot *db)
 }
 
 /*
- * Return the time before which an expired lease must not be reclaimed, or DT_NOBEGIN. A lease gets
- * extra time if it was extended while its row was locked, or if it predates a disk-full error or a
- * restart. Executors exit with the server, so their leases get no extra time after a restart.
+ * Return the end of an expired lease's grace period, or DT_NOBEGIN if it has none. The lease must
+ * not be reclaimed before then.
+ *
+ * A lease gets extra time if it was extended while its row was locked, or if it predates a
+ * disk-full error or a restart. Executors exit with the server, so their leases get no extra time
+ * after a restart.
  */
 TimestampTz
 liveness_grace_deadline(const Lease *lease)

@@ -66,7 +66,7 @@ quota_remaining(DbSlot *db, int64 worker_hash)
 	Snapshot snapshot;
 	StoreScan scan;
 
-	/* Start at a lower bound on lease expiry times, to skip the dead index entries before it. */
+	/* No lease expires before "from", so start the scan there to skip dead index entries. */
 	SpinLockAcquire(&db->mutex);
 	from = Min(db->lease_cursor, db->tasks[TASK_RECLAIM_EXPIRED_LEASES].requested_run_at);
 	SpinLockRelease(&db->mutex);
@@ -111,7 +111,10 @@ suspect_quota_consume(SuspectQuota *quota, int crashes)
 	quota->claimed_suspect = true;
 }
 
-/* Release the worker's lock unless we claimed a suspect, since the session may be about to wait. */
+/*
+ * Release the advisory lock on the worker, since the session may be about to wait for jobs. If we
+ * claimed a suspect, however, keep the lock until end of transaction.
+ */
 void
 suspect_quota_end(SuspectQuota *quota)
 {

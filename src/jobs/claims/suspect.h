@@ -5,7 +5,8 @@
 #include "shmem/shmem.h"
 
 /*
- * A worker's suspect quota during a claim. Set db and worker; call suspect_quota_end() when done.
+ * Tracks how many more suspects a worker may claim. The caller must initialize db and worker, and
+ * call suspect_quota_end() after the claim.
  */
 typedef struct SuspectQuota
 {
