@@ -41,7 +41,7 @@ SELECT payload, queue FROM claim('{a}', wait => '10 s', max_each => '{0}');
 SELECT count(jobq.complete(j.job_id, l.token))
 	FROM jobq.jobs j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids);
 
--- A claim stops after the job that reaches max_bytes, both across queues and within a group.
+-- A claim stops once its total size reaches max_bytes, both across queues and within a group.
 SELECT jobq.create_queue(q) FROM unnest('{large,more}'::text[]) q;
 SELECT count(jobq.enqueue(q, to_jsonb(repeat('x', 10000))))
 	FROM unnest('{large,more}'::text[]) q, generate_series(1, 4);

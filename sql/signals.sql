@@ -32,7 +32,8 @@ SELECT take('work');
 SELECT suspended('a', 'paid'), suspended('a', 'paid'), suspended('a', 'shipped');
 SELECT suspended('a', 'never');
 SELECT explained('a');
--- run_now() and alter_job() replay the job without satisfying its wait, and both report that.
+-- run_now() and alter_job() wake a suspended job, but it goes back to waiting for its signal.
+-- run_now() returns 'replayed', and alter_job() raises a NOTICE.
 SELECT status FROM jobq.run_now(ARRAY[id('a')]);
 SELECT take('work'), suspended('a', 'never');
 SELECT jobq.alter_job(id('a'), run_at => now());

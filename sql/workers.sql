@@ -39,8 +39,8 @@ SELECT count(jobq.report_worker('many ' || i, '{secret}', stopped => true)) FROM
 RESET ROLE;
 SELECT worker, queue, slots FROM shown;
 
--- Workers are shown as draining or silent. They disappear when they stop, or after an hour of
--- silence unless they hold a lease.
+-- A worker is shown as draining after drain_worker(), and as silent once it stops reporting. It
+-- disappears when it stops, or after an hour of silence unless it holds a lease.
 SELECT jobq.drain_worker('w2');
 SELECT worker, state FROM shown WHERE queue = 'mail';
 SELECT jobq.undrain_worker('w2');

@@ -435,13 +435,13 @@ SELECT is(pg_temp.breaks('UPDATE jobq_internal.blocked_group SET dead_group_seq 
 	'group_backlog_order', 'detects a dead job that blocks earlier jobs');
 SELECT is(pg_temp.breaks(
 		'UPDATE jobq_internal.ready SET from_group_seq = {b} + 112 WHERE group_id = {b} + 10'),
-	'group_backlog_from', 'detects a ready group ticket that skips a job');
+	'group_backlog_from', 'detects a ready group whose ticket points past its first job');
 SELECT is(pg_temp.breaks(
 		'UPDATE jobq_internal.delayed SET from_group_seq = {b} + 115 WHERE group_id = {b} + 13'),
-	'group_backlog_from', 'detects a delayed group ticket that skips a job');
+	'group_backlog_from', 'detects a delayed group whose ticket points past its first job');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.blocked_group SET from_group_seq = {b} + 124
 		WHERE group_id = {b} + 22'),
-	'group_backlog_from', 'detects a paused group ticket that skips a job');
+	'group_backlog_from', 'detects a paused group whose ticket points past its first job');
 SELECT is(
 	pg_temp.breaks('UPDATE jobq_internal.ready SET from_group_seq = 0 WHERE group_id = {b} + 10'),
 	'', 'accepts a group ticket that starts before the first job');

@@ -102,7 +102,7 @@ is( sql(q{SELECT extract(epoch FROM split_part(detail, 'starting at ', 2)::times
 		FROM jobq.schedule_runs WHERE schedule = 'm-skip'}
 	),
 	$tick,
-	'the run history records when the first run was missed');
+	'the run history records the time of the earliest missed run');
 is( sql(q{SELECT string_agg(key || ' ' || fix_function, ', ' ORDER BY key)
 		FROM jobq.problems() WHERE kind = 'missed_schedule'}
 	),

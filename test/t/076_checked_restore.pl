@@ -104,8 +104,7 @@ becomes(
 	sub { sql(q{SET ROLE app; SELECT payload FROM jobq.dequeue('mail')}, 'emptied') eq '"mail"' },
 	"adopt() restores a worker's access to its queue");
 is(sql(q{SELECT kind FROM jobq.problems('1 day')}, 'emptied'),
-	'unconfirmed_handler',
-	"a handler does not run as a new role that reuses a missing role's name");
+	'unconfirmed_handler', 'recreating a missing role does not re-enable its handler');
 
 # After a restore with --no-owner, the superuser owns every role's functions.
 sql(q{CREATE FUNCTION replaced(jsonb) RETURNS int RETURN 1; SELECT jobq.set_handler('refund', 'replaced');
