@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -B
-"""Injects one fault at a time into a busy worker, and counts the jobs that repeat or are charged.
+"""Injects one fault at a time into a busy worker, and counts repeated jobs and used-up attempts.
 
     repeats.py node python go threads    every fault with these libraries
     repeats.py go deploy 'kill*'         only the faults that match one of the patterns

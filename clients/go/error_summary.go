@@ -16,7 +16,7 @@ const (
 	minSummaryWords     = 8   // a first line with fewer words may be just a heading
 	wordsAfterShortLine = 5   // words to append to a short line; more might include job data
 	wordsAfterLeadIn    = 20  // words to add to a line that ends in a colon or an opening bracket
-	errorKindBytes      = 180 // the error kind is based on at least this many leading bytes
+	errorKindBytes      = 180 // when grouping errors, the server may ignore text past this offset
 	maxPartBytes        = 300 // the server reads only the start of an error
 )
 

@@ -6,7 +6,7 @@
 const MIN_SUMMARY_WORDS = 8; // a first line with fewer words may be just a heading
 const WORDS_AFTER_SHORT_LINE = 5; // words to append to a short line; more might include job data
 const WORDS_AFTER_LEAD_IN = 20; // words to add after a trailing colon or opening bracket
-const ERROR_KIND_BYTES = 180; // the error kind is based on at least this many leading bytes
+const ERROR_KIND_BYTES = 180; // when grouping errors, the server may ignore text past this offset
 const MAX_PART_BYTES = 300; // the server reads only the start of an error
 
 const hasWord = (text: string) => /[\p{L}\p{N}]/u.test(text);
