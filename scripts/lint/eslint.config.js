@@ -26,6 +26,11 @@ module.exports = defineConfig([
 		languageOptions: { globals: globals.browser },
 	},
 	{
+		// Prettier doesn't wrap comments or strings.
+		files: ['clients/node/src/*.ts', 'tools/web/page/*.js'],
+		rules: { 'max-len': ['error', { code: 100, tabWidth: 4 }] },
+	},
+	{
 		files: ['**/*.{ts,mts}'],
 		extends: [typescript.configs.recommended],
 	},
@@ -44,7 +49,6 @@ module.exports = defineConfig([
 		languageOptions: { sourceType: 'module', parserOptions: { projectService: true } },
 		rules: {
 			'no-use-before-define': 'off', // the compiler checks this, and knows about types
-			'max-len': ['error', { code: 100, tabWidth: 4 }], // Prettier doesn't wrap comments
 			// Allow async functions without await, which we use to turn exceptions into rejections.
 			'@typescript-eslint/require-await': 'off',
 			// Handlers can throw any value, and we pass it on unchanged.

@@ -49,8 +49,8 @@ const PAGE_SIZE = 1000;
 const BATCH_COUNTS_SQL = `SELECT to_json(b)::text AS value
 	FROM jobq.job($1::text::bigint) j, jobq.batch(j.job_id) b`;
 const BATCH_MEMBERS_SQL = `SELECT json_build_object('id', m.job_id::text, 'name', m.name,
-	'state', m.state,
-		'result', m.result, 'error', m.error, 'finishedAt', m.finished_at)::text AS value
+		'state', m.state, 'result', m.result, 'error', m.error,
+		'finishedAt', m.finished_at)::text AS value
 	FROM jobq.job($1::text::bigint) j, jobq.members(j.job_id, $2::text::bigint, ${PAGE_SIZE}) m
 	ORDER BY m.job_id`;
 

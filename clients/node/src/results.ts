@@ -57,10 +57,11 @@ const UNHANDLED_SPACING_MS = 1;
 
 const NO_ROW: Partial<ResponseRow> = [];
 
-const RELEASE_RUNNING_SQL = `SELECT set_config('lock_timeout', $5::text, true),
-	(SELECT count(*)::text
+const RELEASE_RUNNING_SQL = `SELECT set_config('lock_timeout', $5::text, true), (
+	SELECT count(*)::text
 	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::interval[]) x (job, token, delay),
-		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text))`;
+		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text)
+)`;
 
 const toAscii = (text: string) =>
 	text.replace(/[^\0-\x7f]/gu, (character) => `\\u{${character.codePointAt(0)!.toString(16)}}`);

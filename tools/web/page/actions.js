@@ -259,8 +259,8 @@ export async function handleAction(action, refresh) {
 		const privilege = requiredPrivileges[action.call];
 		showToast(
 			'',
-			`You need the ${privilege} privilege on ${action.queue}. The queue owner can grant it: ` +
-				`${grantStatement(action.queue, privilege)}`,
+			`You need the ${privilege} privilege on ${action.queue}. ` +
+				`The queue owner can grant it: ${grantStatement(action.queue, privilege)}`,
 		);
 		return;
 	}

@@ -81,7 +81,8 @@ export function chartPanel(heading, about, chart) {
 	const label = chart.series.map((s) =>
 		latestValue(s) === null
 			? `${s.label}: none`
-			: `${s.label}: last ${chart.format(latestValue(s))}, highest ${chart.format(highest(s))}`,
+			: `${s.label}: last ${chart.format(latestValue(s))}, ` +
+				`highest ${chart.format(highest(s))}`,
 	);
 	if (chart.mark?.time >= chart.times[0])
 		label.push(`${formatMinute(chart.mark.time * 1000)}: ${chart.mark.text}`);

@@ -325,8 +325,8 @@ function groupPanel(scan, values) {
 		h(
 			'footer',
 			null,
-			'Errors that differ only in numbers and addresses are grouped, and the latest is shown. ',
-			'Click an error to filter by it.',
+			'Errors that differ only in numbers and addresses are grouped, ',
+			'and the latest is shown. Click an error to filter by it.',
 			groups.length > MAX_GROUPS && ` Only the ${MAX_GROUPS} largest groups are listed.`,
 		),
 	);

@@ -116,7 +116,9 @@ function jobButtons(job, { at, reasons, children }) {
 			call: 'redrive',
 			values: { ...action.values, outdated: job.outdated },
 			prompt: job.outdated ? `Job ${id} is outdated. Retry it anyway?` : null,
-			about: 'It was cancelled, is past its expiration time, or was superseded by a newer job.',
+			about:
+				'It was cancelled, is past its expiration time, ' +
+				'or was superseded by a newer job.',
 			done: 'Job requeued.',
 		};
 	const live = countUnfinishedChildren(children);

@@ -76,15 +76,18 @@ function problemsPanel(data) {
 			{ class: 'panel' },
 			reasonRow(
 				'completed',
-				`Nothing needs attention${queues.every((q) => q.watches) ? '' : ' in other queues'}.`,
+				queues.every((q) => q.watches)
+					? 'Nothing needs attention.'
+					: 'Nothing needs attention in other queues.',
 				'No problems were found in the queues that you can monitor.',
 			),
 		);
 	}
+	const count = pluralize(problems.length, 'problem', mayBeTruncated(problems));
 	return panel(
 		{
 			heading: 'Needs attention',
-			about: `${pluralize(problems.length, 'problem', mayBeTruncated(problems))}, worst first`,
+			about: `${count}, worst first`,
 			aside:
 				problems.length > few.length &&
 				viewButton(
@@ -265,10 +268,11 @@ function queueTable(data) {
 
 function internalQueuesButton() {
 	const { length } = internalQueues();
+	const verb = showsInternalQueues ? 'Hide' : 'Show';
 	return (
 		length > 0 &&
 		viewButton(
-			`${showsInternalQueues ? 'Hide' : 'Show'} ${pluralize(length, 'internal Celery queue')}`,
+			`${verb} ${pluralize(length, 'internal Celery queue')}`,
 			(refresh) => {
 				toggleInternalQueues();
 				refresh();
