@@ -187,3 +187,10 @@ test("returning a bigint does not roll back the handler's writes", async (t) => 
 	const { ends } = await start(t, 'pool', (me, tx, write) => write(1).then(BigInt));
 	await ends('completed', 1, [1]);
 });
+
+test("an unserializable result does not roll back the handler's writes", async (t) => {
+	const cycle = {};
+	cycle.self = cycle;
+	const { ends } = await start(t, 'pool', (me, tx, write) => write(1).then(() => cycle));
+	await ends('completed', 1, [1]);
+});
