@@ -254,8 +254,8 @@ BEGIN
 		IF names[i] IS NOT NULL AND jobq_router.place(names[i]) <> jobq_router.place(names[1]) THEN
 			RAISE EXCEPTION '"%" and "%" are stored on different shards', names[1], names[i]
 				USING ERRCODE = 'feature_not_supported',
-				HINT = format('To keep them on one shard, give them a common prefix, as in "%s.%s".',
-					split_part(names[1], '.', 1), names[i]);
+				HINT = format('To keep them on one shard, give them a common prefix, as in '
+					'"%s.%s".', split_part(names[1], '.', 1), names[i]);
 		END IF;
 	END LOOP;
 END

@@ -99,8 +99,8 @@ func TestStderrGoesToJobLog(t *testing.T) {
 	f.equal("outcome after flooding stderr", outcome(flood), "completed 1")
 }
 
-// JSON escapes each "<" to six bytes, so these jobs log faster than the server can store the output.
-// f.drain() checks that the worker's memory usage stays bounded.
+// JSON escapes each "<" to six bytes, so these jobs log faster than the server can store the
+// output. f.drain() checks that the worker's memory usage stays bounded.
 func TestLogBacklogThrottlesClaims(t *testing.T) {
 	f := setUp(t, "")
 	for i := 0; i < 30; i++ {

@@ -14,7 +14,7 @@ MIN_SUMMARY_WORDS = 8  # a first line with fewer words may be just a heading
 # job-specific data.
 WORDS_AFTER_SHORT_LINE = 5
 WORDS_AFTER_LEAD_IN = 20  # words to add to a line that ends in a colon or an opening bracket
-ERROR_KIND_BYTES = 180  # the error kind always covers at least this many leading bytes
+ERROR_KIND_BYTES = 180  # when grouping errors, the server may ignore text past this offset
 # The size limit for each part of the summary, since the server only uses the start of an error to
 # derive its kind.
 MAX_PART_BYTES = 300
