@@ -80,7 +80,10 @@ group_chain_key(int32 queue_id, const text *key)
 	return -(int64) (hash >> 1) - 1;
 }
 
-/* Return an action's chain key: a job ID, a negative group hash, or 0 if it isn't chained. */
+/*
+ * Return the key of the lookup chain that an action belongs to. The key is either a job ID or a
+ * group's hash, which is negative. Returns 0 if this kind of action is never looked up.
+ */
 static int64
 action_chain_key(const GroupAction *action)
 {
@@ -101,7 +104,7 @@ action_chain_key(const GroupAction *action)
 	return 0;
 }
 
-/* Link any new actions into their chains. */
+/* Add any actions recorded since the last call to the per-job and per-group lookup chains. */
 static void
 link_actions(void)
 {
@@ -128,7 +131,7 @@ link_actions(void)
 	}
 }
 
-/* Unlink all actions from index "first" onward. Cannot fail. */
+/* Remove the actions at index "first" and above from their lookup chains. Cannot fail. */
 static void
 unlink_actions(int first)
 {
@@ -222,7 +225,7 @@ group_action_cancelled_flags(void)
 	return cancelled;
 }
 
-/* Empty the chains in preparation for replacing the action list. Cannot fail. */
+/* Empty the lookup chains before the action list is replaced. Cannot fail. */
 void
 group_action_reset_chains(void)
 {

@@ -11,7 +11,7 @@ typedef enum GroupActionKind
 {
 	/* Append a job to the backlog. */
 	GROUP_ACTION_JOIN,
-	/* Undo a job's last JOIN action. Only row.job_id is set. */
+	/* Undo the most recent GROUP_ACTION_JOIN for a job. Only row.job_id is set. */
 	GROUP_ACTION_CANCEL_JOIN,
 	/* Put the group's ticket back. */
 	GROUP_ACTION_RETURN_TICKET,
@@ -19,7 +19,10 @@ typedef enum GroupActionKind
 	GROUP_ACTION_VOIDED,
 	/* Turn a VOIDED action back into RETURN_TICKET if this subtransaction aborts. */
 	GROUP_ACTION_REACQUIRE_TICKET,
-	/* Release nleases of a parallel group's leases. If nleases is 0, just recheck the ticket. */
+	/*
+	 * Count nleases leases as released in a parallel group. If nleases is 0, just check whether the
+	 * group's ticket needs to move.
+	 */
 	GROUP_ACTION_RELEASE_LEASES,
 	/* Recheck the group, because a job in its backlog was removed or modified. */
 	GROUP_ACTION_BACKLOG_CHANGED,
@@ -32,11 +35,13 @@ typedef struct GroupAction
 {
 	SubTransactionId subid;
 	int8 kind;
-	bool may_defer; /* if the group is locked, defer to the scheduler instead of waiting */
+	/* If true, don't wait for the group lock; leave the work to the scheduler instead. */
+	bool may_defer;
 	int32 queue_id;
-	int32 prev_in_chain; /* index of the previous action, or -1; set by link_actions() */
-	text *key;           /* in group_action_context */
-	int64 group_id;      /* for RETURN_TICKET and RELEASE_LEASES */
+	/* Index of the previous action for the same job or group, or -1. Set by link_actions(). */
+	int32 prev_in_chain;
+	text *key;      /* group key, allocated in group_action_context */
+	int64 group_id; /* for RETURN_TICKET and RELEASE_LEASES */
 	union
 	{
 		BacklogRow row;                  /* JOIN: jobs are appended in row.group_seq order */

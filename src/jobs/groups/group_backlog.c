@@ -45,9 +45,9 @@ backlog_record_join(QueueInfo *queue, const text *key, const BacklogRow *row)
  * increment the command counter. In a parallel group, a job whose priority has changed goes behind
  * the other jobs of its new priority instead.
  *
- * The group lock is not needed. Either we deleted the old row, and other transactions won't scan
- * past it, or we hold the group's ticket and will return it with a from_group_seq that covers the
- * job.
+ * The group lock is not needed, because the job can't be skipped. If we deleted its old row, other
+ * transactions won't scan past that row. Otherwise we own the group's ticket, and will put it back
+ * with a from_group_seq at or before the job.
  */
 void
 backlog_restore_job(QueueInfo *queue, const text *key, const BacklogRow *row)
@@ -84,8 +84,8 @@ backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id,
 }
 
 /*
- * Like backlog_return_ticket(), but the commit won't wait for the group lock. Used for due tickets,
- * and for a parallel group's ticket after a claim.
+ * Like backlog_return_ticket(), but the commit won't wait for the group lock. This is used when a
+ * delayed ticket becomes due, and after claiming jobs from a parallel group.
  */
 void
 backlog_return_ticket_nowait(QueueInfo *queue, const text *key, const Ticket *ticket)
@@ -99,9 +99,10 @@ backlog_return_ticket_nowait(QueueInfo *queue, const text *key, const Ticket *ti
 }
 
 /*
- * Arrange to release nleases of a parallel group's leases at commit, without waiting for the group
- * lock. Either the caller has deleted the leases itself, or it has deleted a request that another
- * transaction left for this purpose (see group_ticket_schedule_recheck()).
+ * Arrange for the commit to subtract nleases from a parallel group's running leases, without
+ * waiting for the group lock. The caller must have deleted either the leases themselves or a
+ * recheck request in which another transaction reported releasing them (see
+ * group_ticket_schedule_recheck()).
  */
 void
 backlog_release_leases(QueueInfo *queue, const text *key, int64 group_id, int64 nleases)
@@ -157,9 +158,9 @@ backlog_cancel_join(int64 job_id, BacklogRow *row)
 }
 
 /*
- * If "action" puts a group's ticket back, check whether we can claim that ticket again. The group
- * must match the worker's filter and have another job. On success, fill in *ticket as if it had
- * been read from jobq_internal.ready.
+ * Check whether we can claim a group's ticket again after recording "action" to put it back. The
+ * group must match the worker's filter and have another job. If so, fill in *ticket as if it had
+ * been read from jobq_internal.ready, and return true. Returns false for other kinds of action.
  */
 static bool
 can_reacquire_ticket(const GroupAction *action, QueueInfo *queue, GroupFilter group_filter,
@@ -219,9 +220,8 @@ backlog_reacquire_ticket(QueueInfo *queue, GroupFilter group_filter, Ticket *tic
 }
 
 /*
- * Check whether the group that we have just released is entitled to more turns because of its
- * weight. Only the most recent action is considered. If it is entitled, set *priority to the
- * priority of the group's next job and return true.
+ * If our most recent action put back a group's ticket, check whether the group's weight entitles it
+ * to another turn. If so, set *priority to the priority of the group's next job and return true.
  */
 bool
 backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priority)
@@ -238,10 +238,11 @@ backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priori
 }
 
 /*
- * Unblock a group that was blocked earlier in this transaction, and whose ticket therefore exists
- * only as a deferred action. If dead_job is nonzero, it must match the blocking job. Fills in *row
- * as if it had been read from jobq_internal.blocked_group. Returns false if there is no matching
- * action.
+ * Unblock a group if this transaction blocked it. In that case its ticket hasn't been written yet,
+ * and exists only as a deferred action. If dead_job is nonzero, it must match the blocking job.
+ *
+ * Fills in *row as if it had been read from jobq_internal.blocked_group. Returns false if there is
+ * no matching action.
  */
 bool
 backlog_unblock_group(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row)

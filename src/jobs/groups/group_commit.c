@@ -134,14 +134,17 @@ summarize_actions(GroupCommitState *state, GroupCommitEntry *group, const int *o
 	}
 }
 
-/* Return the time at which a joining job became due. */
+/* Return the time at which a job being added to the backlog became due. */
 static TimestampTz
 job_due_time(const BacklogRow *row)
 {
 	return row->since != 0 ? row->since : clock_now();
 }
 
-/* Call group_lock_acquire(), first collecting the new jobs' priorities if the group is parallel. */
+/*
+ * Lock a group as needed. For a parallel group, first collect the priorities of the jobs we are
+ * adding, because a new priority requires the lock.
+ */
 static void
 lock_group(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -227,7 +230,7 @@ append_to_backlog(GroupCommitState *state, GroupCommitEntry *group, BacklogRow r
 	group_ticket_add_job(state, group, &row);
 }
 
-/* Put back a group ticket that we deleted earlier, or close the group if it is now empty. */
+/* Put back a group ticket that we deleted earlier, or delete the group if it is now empty. */
 static void
 return_ticket(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -245,8 +248,8 @@ return_ticket(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * After a settings change, cap the group's remaining delay according to the new rate limit. A
- * concurrent claim may still apply the old limit.
+ * After a settings change, make sure that the group waits no longer than its new rate limit
+ * requires. A concurrent claim may still apply the old limit.
  */
 static void
 shorten_rate_delay(GroupCommitState *state, GroupCommitEntry *group)
@@ -258,7 +261,7 @@ shorten_rate_delay(GroupCommitState *state, GroupCommitEntry *group)
 	group_rate_shorten_delay(&state->settings_tables, group->queue, group->key, &settings.rate);
 }
 
-/* Reinsert a group ticket that we have just deleted, or close the group if it is empty. */
+/* Reinsert a group ticket that we have just deleted, or delete the group if it is empty. */
 static void
 place_ticket_or_close_group(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
 {
@@ -268,7 +271,7 @@ place_ticket_or_close_group(GroupCommitState *state, GroupCommitEntry *group, in
 		(void) group_ticket_close_group(state, group, from_group_seq);
 }
 
-/* Subroutine for move_ticket(), used when the ticket is neither ready nor delayed. */
+/* Subroutine for move_ticket(): handle a ticket that may be in jobq_internal.blocked_group. */
 static void
 move_blocked_ticket(GroupCommitState *state, GroupCommitEntry *group, bool paused)
 {
@@ -431,8 +434,8 @@ compare_by_first_action(const void *a, const void *b)
 }
 
 /*
- * Apply the actions for n groups. New groups get their tickets in the order of their first enqueue,
- * so that workers claim them in that order.
+ * Apply the actions for n groups. Tickets for new groups are inserted in the order in which the
+ * groups received their first jobs, so that workers claim them in that order.
  */
 static void
 write_all_group_changes(GroupCommitState *state, GroupCommitEntry *groups, int n)
@@ -447,7 +450,10 @@ write_all_group_changes(GroupCommitState *state, GroupCommitEntry *groups, int n
 		groups[i].queue = queue_by_id(groups[i].queue_id);
 		if (groups[i].queue == NULL)
 		{
-			/* The queue was dropped. The drop couldn't see our new row, so delete it ourselves. */
+			/*
+			 * The queue was dropped. If we created a row for the group, the dropping transaction
+			 * couldn't see it, so we must delete it ourselves.
+			 */
 			if (groups[i].created)
 				(void) store_delete(state->job_group, &groups[i].tid, true);
 			continue;

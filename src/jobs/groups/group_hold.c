@@ -3,7 +3,7 @@
  * group_hold.c
  *		Tracks the groups that the scheduler temporarily cannot add jobs to.
  *
- * If another transaction is creating or closing a group, a producer waits for it to commit. The
+ * If another transaction is creating or deleting a group, a producer waits for it to commit. The
  * scheduler can't afford to, because that commit might hang. Instead, it leaves the jobs in
  * jobq_internal.delayed with their original due times, and puts the group on hold so that later
  * jobs can't overtake them. A hold is lifted only by a full pass over the queue's delayed tickets,
@@ -25,17 +25,19 @@
 #include "base/compat.h"
 #include "jobs/groups/group_hold.h"
 
-/* Minimum duration of a hold when the blocking transaction is unknown */
+/* If we don't know which transaction is blocking a group, wait this long before retrying. */
 #define UNKNOWN_BLOCKER_HOLD_MS 100
 
 typedef struct GroupHold
 {
 	uint64 hash; /* hash key, computed from queue ID and group key */
 	int32 queue_id;
-	TransactionId blocker_xid;   /* blocking transaction, or InvalidTransactionId if unknown */
-	TimestampTz held_since;      /* start of the hold, per GetCurrentTimestamp() */
-	TimestampTz join_due_cutoff; /* jobs due at or before this time may join */
-	bool has_skipped_jobs;       /* if true, another pass is needed */
+	TransactionId blocker_xid; /* blocking transaction, or InvalidTransactionId if unknown */
+	TimestampTz held_since;    /* start of the hold, per GetCurrentTimestamp() */
+	/* Jobs due at or before this time may be added to the group despite the hold. */
+	TimestampTz join_due_cutoff;
+	/* True if a job was left in jobq_internal.delayed, so the hold can't be lifted yet */
+	bool has_skipped_jobs;
 } GroupHold;
 
 static HTAB *group_holds = NULL;
@@ -49,7 +51,7 @@ find_hold(int32 queue_id, const text *key, HASHACTION action)
 	return hash_search(group_holds, &hash, action, NULL);
 }
 
-/* Put a group on hold, at least until blocker_xid commits or aborts. */
+/* Stop the scheduler from adding jobs to a group, at least until blocker_xid commits or aborts. */
 void
 group_hold_add(int32 queue_id, const text *key, TransactionId blocker_xid)
 {
@@ -73,8 +75,8 @@ group_holds_exist(void)
 }
 
 /*
- * Check whether a job with the given due time may join its group, and return 0 if so. Otherwise,
- * return the time at which the hold began; the caller must then leave the job in
+ * Return 0 if the scheduler may add a job with the given due time to its group. If the group is on
+ * hold for that job, return the time at which the hold began. The caller must then leave the job in
  * jobq_internal.delayed.
  */
 TimestampTz
@@ -114,7 +116,10 @@ group_holds_begin_pass(int32 queue_id)
 	}
 }
 
-/* Finish a pass over a queue, lifting the holds on groups that had no jobs skipped. */
+/*
+ * Finish a pass over a queue's delayed tickets. If the pass skipped none of a group's jobs, lift
+ * the hold on that group.
+ */
 void
 group_holds_end_pass(int32 queue_id)
 {

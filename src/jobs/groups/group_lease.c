@@ -70,7 +70,7 @@ group_rollback_limit_reached(GroupLeaseTables *tables, const Ticket *ticket)
 	return found && shmem_rollback_count(MyDatabaseId, head.job_id) >= ROLLBACK_LIMIT;
 }
 
-/* Return the number of consecutive crashes of the group's first job. */
+/* Return how many times in a row the group's first job has crashed. */
 int
 group_head_crash_count(GroupLeaseTables *tables, Snapshot snapshot, const Ticket *ticket)
 {
@@ -83,7 +83,7 @@ group_head_crash_count(GroupLeaseTables *tables, Snapshot snapshot, const Ticket
 
 /*
  * Return a palloc'd copy of a job's group key, or NULL if the job doesn't exist. Also set *cost to
- * the job's cost, or to 0 if its TTL has expired, since it won't start.
+ * the job's cost. If the job's TTL has expired, it will never start, so *cost is set to 0.
  */
 static text *
 fetch_group_key_and_cost(StoreTable *job, Snapshot snapshot, BacklogRow *row, TimestampTz now,
@@ -106,8 +106,8 @@ fetch_group_key_and_cost(StoreTable *job, Snapshot snapshot, BacklogRow *row, Ti
 }
 
 /*
- * Load the group's settings into *turn, and check whether it may start a job now. If not, set
- * turn->not_before.
+ * Load the group's settings into *turn, and check whether the group may start a job now. If not,
+ * set turn->not_before to the time at which to check again.
  */
 static bool
 group_can_start_job(GroupLeaseTables *tables, QueueInfo *queue, GroupTurn *turn, TimestampTz now)
@@ -128,8 +128,9 @@ group_can_start_job(GroupLeaseTables *tables, QueueInfo *queue, GroupTurn *turn,
 }
 
 /*
- * Return the maximum number of jobs to claim for a group's turns. An ordered group gets them all in
- * one lease. A parallel group gets one lease per turn, up to its concurrency limit.
+ * Return the maximum number of jobs to claim from a group now, allowing group_batch jobs for each
+ * of its round-robin turns. An ordered group gets all the jobs in one lease. A parallel group gets
+ * one lease per turn, up to its concurrency limit.
  */
 static int
 max_jobs_for_turn(QueueInfo *queue, GroupTurn *turn, int group_batch)
@@ -168,13 +169,14 @@ next_job_is_non_suspect(StoreScan *scan, int64 bound)
 }
 
 /*
- * Claim up to "capacity" jobs from a group whose ticket we have deleted. The jobs are removed from
- * the backlog and stored in jobs[]; returns their number. The caller is responsible for the ticket.
- * If claim->budget is set, we stop after the job that exhausts it.
+ * Claim up to "capacity" jobs from a group, removing them from its backlog and storing them in
+ * jobs[]. Returns the number of jobs claimed. The caller must have deleted the group's ticket, and
+ * remains responsible for it. If claim->budget is set, we stop as soon as the budget is used up.
  *
- * Except in executors, a suspect is leased alone, and only if the worker's quota allows. We check
- * the job itself rather than the ticket's lane, because the first job may have changed. We also
- * stop at a job with a different timeout, since a lease has only one deadline.
+ * Unless we are an executor, two more rules apply. First, a suspect job gets a lease to itself, and
+ * is claimed only if the worker's quota allows. We check the job rather than the ticket's lane,
+ * because the group's first job may have changed. Second, a lease has only one deadline, so we stop
+ * if a job's timeout differs from that of the other jobs in the lease.
  */
 int
 group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ticket *jobs)
@@ -277,10 +279,10 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
  * Claim an ordered group's next jobs using group_lease_claim_turn(). If the group can't start a job
  * now, move its ticket to jobq_internal.delayed and return 0.
  *
- * That goes for paused groups too. We don't hold the group lock, so moving the ticket straight to
- * jobq_internal.blocked_group would race with resume_group(), which would still see it in
- * jobq_internal.ready and do nothing. The group would then stay blocked forever. The scheduler
- * makes that move later, while holding the lock.
+ * A paused group's ticket also goes to jobq_internal.delayed, because we don't hold the group lock.
+ * If we moved the ticket straight to jobq_internal.blocked_group, a concurrent resume_group() would
+ * still see it in jobq_internal.ready and do nothing. The group would then stay blocked forever.
+ * The scheduler moves the ticket later, while holding the lock.
  */
 int
 group_lease_claim_ordered(GroupClaimState *claim, const Ticket *ticket, int capacity, Ticket *jobs)
@@ -358,7 +360,7 @@ group_lease_is_blocked_by(QueueInfo *queue, const text *key, int64 dead_job)
 static bool
 remove_blocked_ticket(StoreTable *table, QueueInfo *queue, const text *key, BlockedGroup *row)
 {
-	/* Start from the dead job's position, in case it is redriven. */
+	/* If a dead job blocked the group, scan from that job's position, as it may be redriven. */
 	GroupTicketReturn ticket_return = {
 		.from_group_seq = row->blocked_by_dead_job ? row->dead_group_seq : row->from_group_seq,
 		.lane = LANE_GROUP,
@@ -566,8 +568,8 @@ group_lease_save_group_key(GroupReleaseState *release, TupleTableSlot *job)
 }
 
 /*
- * Keep the job at "position" in its original spot in the backlog, by making the group's next ticket
- * start no later than that job.
+ * Make sure that the job at index "position" in the lease keeps its place in the backlog. To do so,
+ * have the group's next claim start scanning at or before that job.
  */
 static void
 preserve_job_position(GroupReleaseState *release, int position)
@@ -579,8 +581,8 @@ preserve_job_position(GroupReleaseState *release, int position)
 
 /*
  * Like transition_to_waiting(), but for a job in a group lease. In an ordered group, the job keeps
- * its position, and the whole group waits until it is due. In a parallel group, only the job waits,
- * and it then goes behind the group's other jobs of the same priority.
+ * its position, and the whole group waits until the job is due. In a parallel group, the other jobs
+ * continue to run. Once the job is due, it is placed behind those with the same priority.
  */
 void
 group_lease_requeue_job(GroupReleaseState *release, int position, TupleTableSlot *job,
@@ -659,8 +661,8 @@ group_lease_return_unstarted(GroupReleaseState *release, int position, TupleTabl
 }
 
 /*
- * Finish releasing a group lease. At commit, an ordered group gets its ticket back, and a parallel
- * group regains the lease's capacity.
+ * Finish releasing a group lease. For an ordered group, the commit will put the ticket back. For a
+ * parallel group, the lease will stop counting toward the concurrency limit.
  */
 void
 group_lease_finish_release(GroupReleaseState *release)
@@ -668,7 +670,9 @@ group_lease_finish_release(GroupReleaseState *release)
 	/* group_lease_claim_head() makes an in-memory lease, which has no token. */
 	bool written = release->lease->token != 0;
 
-	/* We won't have seen the key if all the jobs were deleted manually. */
+	/*
+	 * The group key normally comes from a job row, but the jobs may all have been deleted manually.
+	 */
 	if (release->key == NULL)
 		release->key = group_lookup_key(release->lease->group_id);
 	if (written && queue_is_parallel(release->queue))

@@ -25,26 +25,32 @@ typedef struct GroupClaimState
 {
 	GroupLeaseTables tables;
 	QueueInfo *queue;
-	int group_batch; /* max jobs per group turn */
+	int group_batch; /* maximum number of jobs to claim from a group per turn */
 	/*
-	 * The worker's suspect quota, or NULL for an executor. An executor's lease can mix suspects
-	 * with other jobs, and can contain jobs with different timeouts.
+	 * Limits the suspect jobs that the worker may claim. This is NULL for an executor, which may
+	 * put suspects and other jobs, or jobs with different timeouts, in the same lease.
 	 */
 	SuspectQuota *suspect_quota;
 	ClaimBudget *budget; /* NULL if unlimited */
 } GroupClaimState;
 
-/* A group whose ticket we have claimed. The caller fills in the first three fields. */
+/*
+ * State for claiming jobs from one group, once we own its ticket. The caller fills in the first
+ * three fields.
+ */
 typedef struct GroupTurn
 {
 	Ticket ticket;
-	/* Number of turns to take now. Pass 0 to take all that the group has left in this round. */
+	/* Number of round-robin turns to give the group now, or 0 to use all its remaining turns */
 	int nturns;
 	int64 nreleased; /* parallel groups: number of leases known to be released */
 
 	text *key; /* group key, or NULL if not fetched */
 	GroupSettings settings;
-	/* If no job was claimed, when to retry; DT_NOBEGIN if the group is empty or at its limit */
+	/*
+	 * If no job was claimed, this is the time at which to try again. It is DT_NOBEGIN if the group
+	 * is empty or has reached its concurrency limit.
+	 */
 	TimestampTz not_before;
 	bool has_next_job; /* parallel groups: is another job claimable right away? */
 } GroupTurn;

@@ -33,7 +33,10 @@
 /* Advisory lock class for groups. PostgreSQL's pg_advisory_lock() family uses only 1 and 2. */
 #define GROUP_LOCK_CLASS 0x4a51
 
-/* Guard lock modes. CREATE conflicts with itself, and CLOSE conflicts with all three. */
+/*
+ * Modes for a group's guard (advisory) lock, used to add jobs to the group, to create its row, and
+ * to delete its row. CREATE conflicts with itself, and CLOSE conflicts with all three modes.
+ */
 #define GUARD_MODE_JOIN RowExclusiveLock
 #define GUARD_MODE_CREATE ShareUpdateExclusiveLock
 #define GUARD_MODE_CLOSE ExclusiveLock
@@ -54,9 +57,10 @@ guard_lock_tag(const GroupCommitEntry *group)
 }
 
 /*
- * Acquire the per-queue lock that interlocks group creation (RowExclusiveLock) with switching
- * between ordered and parallel groups (ExclusiveLock). It is held until end of transaction. Returns
- * false if "wait" is false and the lock is unavailable.
+ * Acquire a per-queue lock, so that no group is created while the queue is switching between
+ * ordered and parallel groups. Pass RowExclusiveLock to create groups, or ExclusiveLock to switch.
+ * The lock is held until end of transaction. Returns false if "wait" is false and the lock is
+ * unavailable.
  */
 bool
 group_lock_queue(int32 queue_id, LOCKMODE mode, bool wait)
@@ -88,8 +92,11 @@ find_group_row(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Find the group's row and publish that we are adding jobs to it, or create the row if there is
- * none. Returns false if the caller must retry, after waiting for *blocker_xid if that is valid.
+ * Find the group's row, or create it if there is none. If we are adding jobs to an existing group,
+ * advertise that in shared memory.
+ *
+ * Returns false if the caller must retry. If *blocker_xid is valid, the caller should first wait
+ * for that transaction.
  */
 static bool
 find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, TransactionId *blocker_xid)
@@ -99,7 +106,8 @@ find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, Transacti
 	bool idle;
 
 	/*
-	 * Under contention, use the shared mode for an existing group to avoid serializing producers.
+	 * If the lock is contended and the group already exists, fall back to a shared lock mode so
+	 * that producers don't have to wait for each other.
 	 */
 	if (LockAcquire(&guard, mode, false, true) == LOCKACQUIRE_NOT_AVAIL)
 	{
@@ -125,12 +133,15 @@ find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, Transacti
 		return group->created;
 	if (store_can_lock(state->job_group, &group->tid, LEASE_KEY_SHARE))
 		return true;
-	/* Another transaction is closing the group. */
+	/* Another transaction has deleted the group's row, or locked it to keep new jobs out. */
 	*blocker_xid = store_get_blocking_xid(state->job_group, &group->tid, LEASE_KEY_SHARE);
 	return false;
 }
 
-/* Are we adding a job at a priority that this parallel group's group_use row doesn't cover yet? */
+/*
+ * A parallel group's group_use row tracks which priorities may have jobs. Return true if we are
+ * adding a job whose priority isn't tracked yet.
+ */
 static bool
 adds_new_priority(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -153,7 +164,10 @@ try_lock_group_row(GroupCommitState *state, GroupCommitEntry *group, LockTupleMo
 					  mode, false) == TM_Ok;
 }
 
-/* Make one attempt at group_lock_acquire(). The result is as for find_or_create_group(). */
+/*
+ * Subroutine for group_lock_acquire(): make one attempt to lock the group. Returns false if the
+ * caller must retry. If *blocker_xid is valid, the caller should first wait for that transaction.
+ */
 static bool
 try_lock_group(GroupCommitState *state, GroupCommitEntry *group, TransactionId *blocker_xid)
 {
@@ -211,9 +225,9 @@ group_lock_acquire(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Return a group's sequence bound: the backlog position below which no more jobs can be added. A
- * snapshot taken after this call sees every job below the bound. Use group_seq_is_before() to
- * compare a position with it.
+ * Return a group's sequence bound. No transaction can add any more jobs below this backlog
+ * position, so a snapshot taken after this call sees every job below it. Use group_seq_is_before()
+ * to compare a position with the bound.
  */
 int64
 group_get_seq_bound(int32 queue_id, int64 group_id)

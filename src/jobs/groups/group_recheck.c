@@ -63,7 +63,7 @@ for_each_affected_group(QueueInfo *queue, void (*callback)(QueueInfo *, const te
 	spi_end(&scope);
 }
 
-/* After changing a queue's settings, arrange to reconcile the affected groups at commit. */
+/* After changing a queue's settings, have the commit update the affected groups' tickets. */
 void
 group_recheck_all(QueueInfo *queue)
 {
@@ -90,7 +90,10 @@ recheck_without_waiting(QueueInfo *queue, const text *key)
 	backlog_record_change(queue, key, false);
 }
 
-/* Process an ALL_GROUPS recheck request, whose row the caller has deleted. */
+/*
+ * Process a request to recheck all of a queue's groups. The caller must have deleted the request's
+ * row.
+ */
 void
 group_recheck_process_request(QueueInfo *queue, const Ticket *request)
 {

@@ -94,7 +94,10 @@ group_settings_read(GroupSettingsTables *tables, QueueInfo *queue, const text *k
 	}
 }
 
-/* Fetch the group's rate limit row, which holds its next start time. Returns false if none. */
+/*
+ * Fetch the row that records when the group's rate limit next allows a job to start. Returns false
+ * if there is no such row.
+ */
 static bool
 find_rate_row(GroupSettingsTables *tables, QueueInfo *queue, const text *key, GroupRate *row)
 {
@@ -131,11 +134,12 @@ group_next_start_time(GroupSettingsTables *tables, QueueInfo *queue, const text 
 }
 
 /*
- * After a rate limit change, shorten the group's wait if necessary. It should wait no longer than
- * if its last job had started just now under the new rate. The caller must then update the group's
- * ticket.
+ * After a rate limit change, shorten the group's wait if necessary. We compute the delay that the
+ * new rate would impose for the group's last job, and allow at most that much from now. The caller
+ * must then update the group's ticket.
  *
- * A concurrent claim's charge is not lost, because it inserts its own row and the latest row wins.
+ * If a concurrent claim starts a job, its delay is not lost. That claim inserts its own row, and
+ * readers use the row with the latest time.
  */
 void
 group_rate_shorten_delay(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
@@ -165,8 +169,8 @@ group_rate_charge(GroupSettingsTables *tables, QueueInfo *queue, const text *key
 	GroupRate old;
 
 	/*
-	 * The old row may be locked by alter_group() or by the scheduler's cleanup. It's OK to leave it
-	 * in that case, since the row with the later time wins.
+	 * If alter_group() or the scheduler's cleanup has locked the old row, we can't delete it.
+	 * That's harmless, because readers use the row with the later time.
 	 */
 	if (find_rate_row(tables, queue, key, &old))
 		(void) store_delete(tables->rate, &old.tid, false);
@@ -175,8 +179,9 @@ group_rate_charge(GroupSettingsTables *tables, QueueInfo *queue, const text *key
 }
 
 /*
- * If the group's last job had a cost above 1, reset that cost to 0 and return true. The caller must
- * then call backlog_request_recheck(), which shortens the group's delay at commit.
+ * Waive the rate limit delay caused by an expensive job. If the group's last job had a cost above
+ * 1, reset the recorded cost to 0 and return true. The caller must then call
+ * backlog_request_recheck(), which shortens the group's delay at commit.
  */
 bool
 group_rate_clear_debt(QueueInfo *queue, const text *key)

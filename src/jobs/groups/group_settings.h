@@ -19,7 +19,7 @@ typedef struct GroupSettings
 {
 	bool paused;
 	int concurrency;             /* max concurrent leases for a parallel group */
-	int weight;                  /* turns per round; multiplies the worker's group_batch */
+	int weight;                  /* consecutive turns per round, each of up to group_batch jobs */
 	int64 lease_usecs;           /* lease duration, or 0 if the group doesn't set one */
 	RateLimit rate;              /* usecs_per_unit is 0 if unlimited */
 	TimestampTz cool_down_until; /* end of the active cool-down, or 0 if none */

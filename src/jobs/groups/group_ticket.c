@@ -28,14 +28,17 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* How long the scheduler waits before rechecking a group that had a locked row */
+/* If a group's ticket or first job is locked, the scheduler tries again after this delay. */
 #define LOCK_RETRY_DELAY_USECS (50 * 1000)
 
 /* Bounds on the retry delay when a group is blocked by a concurrent commit */
 #define MIN_COMMIT_BACKOFF_USECS 1000
 #define MAX_COMMIT_BACKOFF_USECS USECS_PER_SEC
 
-/* On average, compare a group's backlog against isolate_above once per this many tickets. */
+/*
+ * Counting a backlog to check isolate_above is expensive, so when putting tickets back, we do it
+ * for only one in this many, on average.
+ */
 #define BACKLOG_RECOUNT_INTERVAL 8
 
 /* Insert the buffered backlog rows. */
@@ -80,8 +83,8 @@ group_ticket_add_job(GroupCommitState *state, GroupCommitEntry *group, const Bac
 }
 
 /*
- * Find the first visible backlog job before group->seq_bound, and store it in group->head unless we
- * are adding an earlier job ourselves.
+ * Find the first visible backlog job before group->seq_bound, and store it in group->head. If we
+ * are adding an earlier job ourselves, group->head is left unchanged.
  */
 void
 group_ticket_find_head(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
@@ -170,9 +173,10 @@ promote_head_if_due(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Ensure that a paused group's first job becomes ready when it is due. The scheduler doesn't scan
- * jobq_internal.blocked_group, where the ticket is, so we insert an "alarm": a recheck request
- * whose ID is the job's group_seq.
+ * Ensure that a paused group's first job becomes ready when it is due. The group's ticket is in
+ * jobq_internal.blocked_group, which the scheduler doesn't scan. We therefore insert an "alarm"
+ * into jobq_internal.delayed, asking the scheduler to recheck the group at that time. The alarm
+ * uses the job's group_seq as its ID.
  */
 void
 group_ticket_set_alarm(GroupCommitState *state, GroupCommitEntry *group)
@@ -247,9 +251,11 @@ flush_tickets(GroupCommitState *state)
 }
 
 /*
- * Insert the ticket for a nonempty group. It goes to jobq_internal.blocked_group if the group is
- * paused, to jobq_internal.delayed if the first job isn't due or a limit applies, and otherwise to
- * jobq_internal.ready. ticket_return, if not NULL, supplies the previous lane and return_seq.
+ * Insert the ticket for a nonempty group. If the group is paused, the ticket goes to
+ * jobq_internal.blocked_group. If the first job isn't due, or a rate limit or cool-down applies, it
+ * goes to jobq_internal.delayed. Otherwise it goes to jobq_internal.ready.
+ *
+ * If ticket_return is not NULL, it supplies the ticket's previous lane and its new position.
  */
 void
 group_ticket_insert(GroupCommitState *state, GroupCommitEntry *group,
@@ -275,7 +281,7 @@ group_ticket_insert(GroupCommitState *state, GroupCommitEntry *group,
 		not_before =
 			group_next_start_time(&state->settings_tables, group->queue, group->key, &settings);
 	}
-	/* Mark the job ready when it is due, even if a limit delays the group beyond that. */
+	/* Mark the first job ready on time, even if a rate limit or cool-down delays its start. */
 	head_due = promote_head_if_due(state, group);
 	if (head_due != 0 || not_before > clock_now())
 	{
@@ -295,9 +301,9 @@ group_ticket_insert(GroupCommitState *state, GroupCommitEntry *group,
 }
 
 /*
- * Return when the scheduler should retry a group that is blocked by a concurrent commit. That
- * commit could hang, e.g. waiting for a synchronous standby, so we back off in proportion to its
- * age. "since" is the group's blocked_since.
+ * Return the time at which the scheduler should retry a group that is blocked by a concurrent
+ * commit. That commit could hang, e.g. waiting for a synchronous standby, so the delay grows with
+ * the time we have been blocked. "since" is when the blocking began, or 0 if it just began.
  */
 TimestampTz
 group_ticket_retry_time(TimestampTz since)
@@ -307,7 +313,7 @@ group_ticket_retry_time(TimestampTz since)
 	return clock_now() + Min(Max(age / 4, MIN_COMMIT_BACKOFF_USECS), MAX_COMMIT_BACKOFF_USECS);
 }
 
-/* Insert the group's ticket into jobq_internal.delayed, due at group_ticket_retry_time(). */
+/* Insert the group's ticket into jobq_internal.delayed, so that the scheduler tries again later. */
 void
 group_ticket_retry_later(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
 {
@@ -418,10 +424,13 @@ group_ticket_delay(QueueInfo *queue, const Ticket *ticket, TimestampTz until)
 }
 
 /*
- * Insert a recheck request, asking the scheduler to reconcile the group at time "due". nreleased is
- * the number of released leases to credit to a parallel group. If it is 0, the scheduler just
- * rechecks the ticket, which also works for ordered groups. The request gets its own ID so that
- * lookups don't mistake it for the group's ticket.
+ * Ask the scheduler to recheck a group at time "due", by inserting a request into
+ * jobq_internal.delayed. The request gets its own ID so that lookups don't mistake it for the
+ * group's ticket.
+ *
+ * For a parallel group, the scheduler subtracts nreleased from the number of running leases. If
+ * nreleased is 0, it only checks whether the ticket needs to move, and the group may be of either
+ * kind.
  */
 void
 group_ticket_schedule_recheck(QueueInfo *queue, int64 group_id, int64 nreleased, TimestampTz due)

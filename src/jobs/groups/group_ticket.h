@@ -10,13 +10,22 @@
 /* Information needed to put back a group ticket that this transaction owns */
 typedef struct GroupTicketReturn
 {
-	int64 from_group_seq; /* the search for the first job starts here */
-	int16 lane;           /* lane that the ticket was claimed from */
-	bool can_reacquire;   /* may this transaction claim from the group again? */
-	bool clears_alarm;    /* call group_ticket_clear_alarm() for from_group_seq? */
+	/* Backlog position at which to start searching for the group's first job */
+	int64 from_group_seq;
+	int16 lane;         /* lane that the ticket was claimed from */
+	bool can_reacquire; /* may this transaction claim from the group again? */
+	/*
+	 * A paused group may have a request in jobq_internal.delayed that wakes the scheduler when the
+	 * job at from_group_seq is due. If this flag is set, delete that request.
+	 */
+	bool clears_alarm;
 	int64 dead_job_id;    /* dead job that blocks the group, or 0 */
-	int64 dead_group_seq; /* the dead job's group_seq */
-	int64 return_seq;     /* from group_turn_requeue_seq(), or 0 for a new seq */
+	int64 dead_group_seq; /* the dead job's position in the backlog */
+	/*
+	 * Determines the ticket's position in its lane (see group_turn_requeue_seq()). If 0, the ticket
+	 * goes to the back.
+	 */
+	int64 return_seq;
 	/*
 	 * For a parallel group, the number of leases ever started. If 0, the count in
 	 * jobq_internal.group_use is left unchanged.
@@ -31,7 +40,10 @@ typedef struct GroupCommitState
 	bool is_scheduler;
 	bool is_sync_commit;  /* will our commit wait for a WAL flush? */
 	int64 next_group_seq; /* sequence number for the next joining job */
-	/* Snapshot for all tables. It is retaken after locking groups or computing a seq_bound. */
+	/*
+	 * Snapshot used to read all the tables below. We take a new one after locking the groups, and
+	 * again whenever we compute a group's seq_bound.
+	 */
 	Snapshot snapshot;
 	GroupSettingsTables settings_tables;
 	StoreTable *job_group;
@@ -49,8 +61,8 @@ typedef struct GroupCommitState
 /* Whether a commit needs to lock and reconcile a group */
 typedef enum GroupLockLevel
 {
-	GROUP_LOCK_NONE,        /* no, we are only adding jobs */
-	GROUP_LOCK_CONDITIONAL, /* try, and defer to the scheduler on conflict */
+	GROUP_LOCK_NONE,        /* no lock is needed, as when only adding jobs */
+	GROUP_LOCK_CONDITIONAL, /* try to lock; on failure, leave the work to the scheduler */
 	GROUP_LOCK_REQUIRED
 } GroupLockLevel;
 
@@ -66,13 +78,18 @@ typedef struct GroupCommitEntry
 
 	/* Set by group_lock.c: */
 	int64 id;
-	bool existed;         /* the group already had a job_group row, and hence a ticket */
-	bool created;         /* we inserted the job_group row */
-	ItemPointerData tid;  /* TID of the job_group row */
-	bool locked;          /* we have locked or inserted the row */
-	bool may_close_group; /* concurrent commits are locked out from adding jobs */
-	int64 seq_bound;      /* ignore jobs from here on; see group_get_seq_bound() */
-	/* When another commit began blocking us, per GetCurrentTimestamp(), or 0 if it just began */
+	bool existed;        /* the group already had a job_group row, and hence a ticket */
+	bool created;        /* we inserted the job_group row */
+	ItemPointerData tid; /* TID of the job_group row */
+	bool locked;         /* we have locked or inserted the row */
+	/* True if no concurrent commit can add jobs, so an empty group can safely be deleted */
+	bool may_close_group;
+	/* Ignore jobs at or beyond this backlog position; see group_get_seq_bound(). */
+	int64 seq_bound;
+	/*
+	 * If another commit is blocking us, this is the time at which the blocking began, according to
+	 * GetCurrentTimestamp(). Zero is treated as the current time.
+	 */
 	TimestampTz blocked_since;
 
 	/* How to put the ticket back, or NULL if we don't own it */
@@ -84,7 +101,7 @@ typedef struct GroupCommitEntry
 	BacklogRow head;
 
 	/* Used only for parallel groups: */
-	GroupHeads *added_heads; /* first job we are adding at each priority */
+	GroupHeads *added_heads; /* backlog position of our first new job at each priority */
 	int64 leases_started;    /* total leases ever started, to store in the ticket */
 	int64 leases_released;   /* number of leases that this commit counts as released */
 } GroupCommitEntry;

@@ -26,13 +26,16 @@
 #include "jobs/groups/group_turn.h"
 #include "store/ids_and_tokens.h"
 
-/* Must be greater than any possible number of remaining turns */
+/* The number of remaining turns is encoded in a ticket's seq, and must be less than this. */
 #define TURN_MODULUS JOBQ_MAX_WEIGHT
 
-/* Offset that makes an encoded seq negative, given that IDs are less than 2^53 */
+/* Added to an encoded seq to make it negative. This relies on IDs being less than 2^53. */
 #define WEIGHTED_SEQ_BASE (-(INT64CONST(1) << 60))
 
-/* Return the number of turns left in a group's round, given the seq of the ticket just claimed. */
+/*
+ * Return how many turns a group has left before it goes to the back of its lane. "seq" comes from
+ * the ticket that we have just claimed.
+ */
 int
 group_turns_left(int64 seq, int weight)
 {
@@ -40,8 +43,9 @@ group_turns_left(int64 seq, int weight)
 }
 
 /*
- * Compute the value to pass to group_turn_assign_seq() when a ticket is put back after a turn. seq
- * is the ticket's previous seq. turns_left must be less than JOBQ_MAX_WEIGHT.
+ * Encode where a group's ticket belongs in its lane after a turn. Pass the result to
+ * group_turn_assign_seq() when putting the ticket back. seq is the ticket's previous sequence
+ * number. turns_left must be less than JOBQ_MAX_WEIGHT.
  */
 int64
 group_turn_requeue_seq(int64 seq, int turns_left)
@@ -52,7 +56,10 @@ group_turn_requeue_seq(int64 seq, int turns_left)
 						  : round_end_seq;
 }
 
-/* Assign the seq for a ticket being put back. return_seq is from group_turn_requeue_seq(), or 0. */
+/*
+ * Assign a sequence number to a ticket that is being put back. return_seq is the result of
+ * group_turn_requeue_seq(), or 0 to send the ticket to the back of its lane.
+ */
 int64
 group_turn_assign_seq(int64 return_seq)
 {

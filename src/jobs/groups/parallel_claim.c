@@ -26,8 +26,12 @@
 typedef struct HeldGroup
 {
 	GroupTurn turn;
-	int next_priority; /* the group's next priority, or PG_INT32_MAX if none */
-	int64 return_seq;  /* see group_turn_requeue_seq() */
+	/*
+	 * Next less urgent priority at which the group may have jobs, or PG_INT32_MAX if there is none
+	 */
+	int next_priority;
+	/* Determines the ticket's position when it is put back; see group_turn_requeue_seq(). */
+	int64 return_seq;
 } HeldGroup;
 
 static HeldGroup *
@@ -53,7 +57,7 @@ group_has_capacity(const GroupTurn *turn)
 		   turn->ticket.leases - turn->nreleased < turn->settings.concurrency;
 }
 
-/* Can another job be claimed with this ticket, without reconciling the group first? */
+/* Does the group have another job that we can claim right away with the same ticket? */
 static bool
 can_claim_next_group_job(const GroupTurn *turn)
 {
@@ -61,8 +65,8 @@ can_claim_next_group_job(const GroupTurn *turn)
 }
 
 /*
- * Claim jobs for a group's turns, and return their number. If the group can supply more, append it
- * to held_groups; otherwise give up its ticket.
+ * Claim jobs from one group, and return the number of jobs claimed. If the group can supply more
+ * jobs, keep its ticket and append the group to held_groups. Otherwise, put the ticket back.
  */
 static int
 claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *group, int capacity,
@@ -78,8 +82,8 @@ claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *
 	if (!can_claim_next_group_job(turn))
 	{
 		/*
-		 * The group's jobs at its next priority won't have a ticket until we commit. Keep this
-		 * claim from taking less urgent jobs ahead of them.
+		 * The group may have more jobs at next_priority, but no ticket will represent them until we
+		 * commit. Prevent this claim from taking less urgent jobs ahead of them.
 		 */
 		if (n > 0 && group_has_capacity(turn))
 			state->priority_limit = Min(state->priority_limit, group->next_priority);
@@ -96,7 +100,7 @@ claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *
 	return n;
 }
 
-/* Does the group have a claimable job that is more urgent than its ticket? */
+/* Does the group have a claimable job whose priority is more urgent than the ticket's priority? */
 static bool
 has_higher_priority_job(GroupClaimState *claim, const Ticket *ticket, const GroupHeads *heads)
 {
@@ -116,8 +120,9 @@ has_higher_priority_job(GroupClaimState *claim, const Ticket *ticket, const Grou
 }
 
 /*
- * Claim jobs for the remaining turns in a parallel group's round; see group_lease_claim_turn(). The
- * caller must have deleted the ticket from jobq_internal.ready. "jobs" may overlap "ticket".
+ * Start claiming from a parallel group, using all the turns that it has left (see
+ * group_lease_claim_turn()). Returns the number of jobs claimed. The caller must have deleted the
+ * ticket from jobq_internal.ready. "ticket" may point into the "jobs" array.
  */
 int
 parallel_claim_first_turn(ParallelClaimState *state, GroupClaimState *claim, const Ticket *ticket,
@@ -144,7 +149,10 @@ parallel_claim_first_turn(ParallelClaimState *state, GroupClaimState *claim, con
 	return claim_group_turns(state, claim, group, capacity, jobs);
 }
 
-/* Sum the weights of the held groups whose priority number is less than priority_bound. */
+/*
+ * Sum the weights of the groups in held_groups. A group counts only if its priority number is less
+ * than priority_bound.
+ */
 static int
 total_weight(const ParallelClaimState *state, int priority_bound)
 {
@@ -157,8 +165,9 @@ total_weight(const ParallelClaimState *state, int priority_bound)
 }
 
 /*
- * Claim up to "capacity" more jobs, round-robin, from the held groups whose priority number is less
- * than priority_bound. Returns the number claimed.
+ * Claim up to "capacity" more jobs, round-robin, from the groups whose tickets we still hold. A
+ * group is eligible only if its priority number is less than priority_bound. Returns the number of
+ * jobs claimed.
  */
 int
 parallel_claim_more_turns(ParallelClaimState *state, GroupClaimState *claim, int priority_bound,
@@ -170,7 +179,10 @@ parallel_claim_more_turns(ParallelClaimState *state, GroupClaimState *claim, int
 	while (n < capacity && !claim_budget_exhausted(claim->budget) &&
 		   (weight = total_weight(state, priority_bound)) > 0)
 	{
-		/* Do as many full rounds as fit at once, so that each group needs only one index scan. */
+		/*
+		 * If there is capacity for several full rounds, claim each group's share of them in one
+		 * call, so that each group needs only one index scan.
+		 */
 		int rounds = Max((capacity - n) / (weight * claim->group_batch), 1);
 
 		for (int remaining = list_length(state->held_groups);
@@ -189,7 +201,7 @@ parallel_claim_more_turns(ParallelClaimState *state, GroupClaimState *claim, int
 	return n;
 }
 
-/* Put the held groups' tickets back into jobq_internal.ready, preserving round-robin order. */
+/* Put the tickets that we still hold back into jobq_internal.ready, in round-robin order. */
 void
 parallel_claim_end(ParallelClaimState *state, QueueInfo *queue, StoreTable *ready)
 {

@@ -6,11 +6,15 @@
 
 #include "jobs/groups/group_lease.h"
 
-/* Parallel groups whose tickets a claim is holding because they can supply more jobs */
+/*
+ * State for claiming from parallel groups. If a group can supply more jobs after its turn, we hold
+ * on to its ticket until the claim ends.
+ */
 typedef struct ParallelClaimState
 {
-	List *held_groups;  /* list of HeldGroup, in round-robin order */
-	int priority_limit; /* highest priority number we may claim; initially PG_INT32_MAX */
+	List *held_groups; /* list of HeldGroup, in round-robin order */
+	/* Don't claim jobs whose priority number is greater than this. Initially PG_INT32_MAX. */
+	int priority_limit;
 } ParallelClaimState;
 
 extern int parallel_claim_first_turn(ParallelClaimState *state, GroupClaimState *claim,

@@ -26,8 +26,9 @@
 #define RECHECK_INTERVAL_USECS (20 * 1000)
 
 /*
- * Skip the jobs that have already been claimed. "heads" holds the backlog position at which to
- * start scanning each priority; advance the matching entry to from_group_seq.
+ * Make future backlog scans skip the jobs that have already been claimed. "heads" holds a scan
+ * start position for each priority. Find the entry with the same priority as from_group_seq, and
+ * advance it to that position.
  */
 static void
 skip_claimed_jobs(GroupHeads *heads, int64 from_group_seq)
@@ -40,9 +41,9 @@ skip_claimed_jobs(GroupHeads *heads, int64 from_group_seq)
 /*
  * Find the backlog's first job, using the per-priority start positions in "heads".
  *
- * Any priority more urgent than that job's has no jobs left, so remove it from "heads", unless a
- * concurrent producer might be relying on its entry. The jobs we are adding aren't visible to the
- * snapshot, so they must not have been merged into "heads" yet.
+ * If "heads" has entries for more urgent priorities, they have no jobs left. We remove those
+ * entries, unless a concurrent producer might be relying on them. The caller must not have merged
+ * our new jobs into "heads" yet, because the snapshot can't see them.
  */
 static void
 find_backlog_head(GroupCommitState *state, GroupCommitEntry *group, GroupHeads *heads)
@@ -123,9 +124,9 @@ remove_misplaced_ticket(GroupCommitState *state, GroupCommitEntry *group, GroupU
 }
 
 /*
- * Reinsert a ticket that we own. If the group has to wait for one of its leases to be released,
- * mark it as parked instead, leaving it without a ticket. If it has neither jobs nor leases, close
- * it. Returns false if the group was closed.
+ * Reinsert a group ticket that we own. If the group must wait for one of its leases to be released,
+ * write no ticket, and set usage->parked instead. If the group has neither jobs nor leases, delete
+ * its row. Returns false if the group was deleted.
  */
 static bool
 place_ticket(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow *usage,
@@ -168,14 +169,14 @@ write_group_usage(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow 
 	if (usage)
 		store_group_use_insert(state->group_use, group->id, group->queue->id,
 							   id_allocate(installation_db_slot()), usage);
-	/* A parked group is waiting for a lease to be released, so the metrics count it as leased. */
+	/* If the group is parked (waiting for a lease to be released), metrics count it as leased. */
 	if ((usage && usage->parked) != old->parked)
 		xact_add_to_counter(group->queue, COUNT_GROUPS_LEASED, old->parked ? -1 : 1);
 }
 
 /*
- * Reconcile a parallel group, after adding our jobs to its backlog. For a new group, the caller
- * inserts the first ticket.
+ * Update a parallel group's lease counts and ticket, after adding our jobs to its backlog. For a
+ * new group, the caller inserts the first ticket.
  */
 void
 parallel_reconcile_group(GroupCommitState *state, GroupCommitEntry *group)
@@ -216,7 +217,10 @@ parallel_reconcile_group(GroupCommitState *state, GroupCommitEntry *group)
 	write_group_usage(state, group, &old,
 					  !has_ticket || place_ticket(state, group, &usage, &settings) ? &usage : NULL);
 	group_lock_end_reconcile(group);
-	/* A concurrent producer, which needs no lock, may be adding a more urgent job. */
+	/*
+	 * Producers can add jobs without the group lock. If one might be adding a job at a more urgent
+	 * priority than the ticket's, have the scheduler check again.
+	 */
 	if ((has_ticket || check_ticket) && !usage.parked && !settings.paused &&
 		usage.heads.nheads > 0 &&
 		(group->have_head ? group_seq_priority(usage.heads.seqs[0]) < group->head.priority

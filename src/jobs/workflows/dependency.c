@@ -12,7 +12,7 @@
  * have dependents. The protocol is lock-free:
  *
  * - A commit that finishes jobs increments num_finish_commits, then reads watch_state. If no other
- *   transaction can have referenced its jobs, it stays counted until end of transaction.
+ *   transaction can have referenced its jobs, it decrements the counter only at end of transaction.
  * - A transaction that references another transaction's job sets watch_state, then waits for
  *   num_finish_commits to reach zero. It then rechecks the job, as does anyone else who read a job
  *   in the meantime.
@@ -38,8 +38,10 @@
 /* Values of QueueSlot.watch_state, which only ever increases */
 #define WATCH_UNKNOWN 0
 #define WATCH_NONE 1
-#define WATCH_OWN_JOBS 2  /* open transactions reference only their own jobs */
-#define WATCH_REQUESTED 3 /* enabled, but commits already in progress may have missed the flag */
+/* Jobs may have dependents, but open transactions have referenced only jobs they enqueued. */
+#define WATCH_OWN_JOBS 2
+/* Any job may have dependents, but commits already in progress may not have noticed that yet. */
+#define WATCH_REQUESTED 3
 #define WATCH_ACTIVE 4
 
 /* This transaction's list of DependencyAction */
@@ -49,8 +51,8 @@ DeferredList dependency_actions = {NULL, sizeof(DependencyAction), 0, 0};
 bool dependency_history_deleted = false;
 
 /*
- * Value of DbSlot.num_prepared_checks when we first added a dependency on another transaction's
- * job, or -1 if we haven't
+ * When we first add a dependency on another transaction's job, we save DbSlot.num_prepared_checks
+ * here for dependency_at_commit() to compare. Until then, this is -1.
  */
 static int64 prepared_checks_seen = -1;
 
@@ -75,7 +77,10 @@ add_dependency_action(DependencyActionKind kind, int64 job_id)
 	return action;
 }
 
-/* Record an action other than DEP_ACTION_JOB_FINISHED. See DependencyActionKind for the IDs. */
+/*
+ * Record an action other than DEP_ACTION_JOB_FINISHED. The meaning of job_id and other_job_id
+ * depends on the kind; see DependencyActionKind.
+ */
 void
 dependency_record_action(DependencyActionKind kind, int64 job_id, int64 other_job_id)
 {
@@ -138,7 +143,10 @@ dependency_delete_rows(int64 job_id)
 	store_close(dependency);
 }
 
-/* Defer cancelling a job's members with IDs >= from_job, or the job itself if from_job is 0. */
+/*
+ * Leave a cancellation for the scheduler to carry out. If from_job is 0, it will cancel the job
+ * itself. Otherwise, it will cancel the job's members with IDs >= from_job.
+ */
 void
 dependency_defer_cancel(int64 job_id, int64 from_job, int64 cancel_seq)
 {
@@ -176,9 +184,12 @@ advance_watch_state(QueueSlot *slot, uint32 value)
 }
 
 /*
- * Acquire the lock that protects watch states against slot cleanup. The scheduler holds it
- * exclusively while freeing the slots of queues that aren't visible to it. Such a queue's creation
- * could commit in the meantime, and a watch request for it must not be lost.
+ * Acquire the lock that keeps a watch_state change from racing with the cleanup of queue slots.
+ *
+ * If the scheduler can't see a queue, it frees the queue's slot while holding this lock
+ * exclusively. But the transaction creating that queue could commit in the meantime. Without the
+ * lock, another backend could then set watch_state just before the slot is freed, and the change
+ * would be lost.
  */
 void
 dependency_lock_slots(LOCKMODE mode)
@@ -192,7 +203,10 @@ dependency_unlock_slots(LOCKMODE mode)
 	UnlockDatabaseObject(RelationRelationId, installation_table_oid(TABLE_DEPENDENCY), 0, mode);
 }
 
-/* Return the queue's current slot, after waiting out any slot cleanup. Returns NULL if none. */
+/*
+ * Wait until the scheduler has finished freeing unused slots, then return the queue's shared memory
+ * slot. Returns NULL if the queue has no slot.
+ */
 static QueueSlot *
 get_slot_to_watch(int32 queue_id)
 {
@@ -238,7 +252,10 @@ dependency_watch_queue(QueueInfo *queue, bool wait)
 	if (slot == NULL || advance_watch_state(slot, new_state) == WATCH_ACTIVE || !wait)
 		return;
 	xact_check_not_committing(); /* at pre-commit, we would end up waiting for ourselves */
-	/* Wait even if another transaction made the request first, as it may still be waiting. */
+	/*
+	 * Wait for in-progress commits even if another transaction set WATCH_REQUESTED first, since it
+	 * may still be waiting for them too.
+	 */
 	pg_memory_barrier();
 	wait_for_enqueue_commits(&slot->num_finish_commits);
 	pg_atomic_fetch_add_u32(&installation_db_slot()->watch_generation, 1);
@@ -247,9 +264,10 @@ dependency_watch_queue(QueueInfo *queue, bool wait)
 }
 
 /*
- * Return the current watch generation. Read it before taking a snapshot, and again after
- * dependency_watch_queue(). If it has changed, take a new snapshot, because a job that appears live
- * may have finished without saving its outcome.
+ * Return a counter that advances when dependency_watch_queue() makes older snapshots unsafe to use.
+ * Read the counter before taking a snapshot, and again after calling that function. If it has
+ * changed, take a new snapshot, because a job that appears live may have finished without saving
+ * its outcome.
  */
 uint32
 dependency_watch_generation(void)
@@ -277,8 +295,8 @@ get_watch_state(QueueSlot *slot)
 
 /*
  * At pre-commit, check whether jobs in the action's queue may have dependents. If no other
- * transaction can have referenced them yet, we stay counted in num_finish_commits, so that any
- * transaction about to do so waits for us to finish.
+ * transaction can have referenced those jobs yet, we leave num_finish_commits incremented until our
+ * transaction ends. Any transaction that wants to reference one will then wait for us.
  */
 bool
 dependency_queue_is_watched(const DependencyAction *action)
@@ -340,8 +358,9 @@ dependency_can_skip_resolve(void)
 }
 
 /*
- * Can this transaction be prepared? It can if it has only finished jobs that have no dependents, or
- * modified jobs that are waiting for nothing but their unique key's previous owner.
+ * Return true if this transaction's dependency actions allow it to be prepared. If it finished any
+ * jobs, they must have no dependents. If it modified any pending jobs, they must be waiting only
+ * for the previous owner of their unique key.
  *
  * We take no job locks, since a prepared transaction would keep holding them. A dependent could
  * therefore be added concurrently, but the scheduler will find it when it rechecks all pending jobs
@@ -378,10 +397,10 @@ dependency_can_prepare(void)
 }
 
 /*
- * After commit, close a race with prepared transactions. Since we last checked our new
- * dependencies, a prepared transaction may have finished one of them. The scheduler rechecks
- * pending jobs after COMMIT PREPARED, but if it has already done so, it couldn't see ours. In that
- * case, ask it to check again.
+ * After commit, handle a race with prepared transactions. We have added dependencies on other jobs,
+ * and a prepared transaction may have finished one of those jobs since we last checked. The
+ * scheduler rechecks pending jobs after COMMIT PREPARED, but if it did so before we committed, it
+ * couldn't see our new dependents. In that case, ask it to check again.
  */
 void
 dependency_at_commit(void)

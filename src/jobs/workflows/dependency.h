@@ -21,7 +21,7 @@ typedef enum DependencyActionKind
 	DEP_ACTION_ADD_DEPENDENT,
 	/* other_job_id was added to batch job_id, which must still be pending at commit. */
 	DEP_ACTION_ADD_MEMBER,
-	/* Cancel the members of job_id. other_job_id is 1 if job_id may be a batch. */
+	/* Cancel job_id's batch members or children. other_job_id is 1 if job_id may be a batch. */
 	DEP_ACTION_CANCEL_MEMBERS,
 	/* Batch job_id was closed. */
 	DEP_ACTION_CLOSE_BATCH,
@@ -29,7 +29,7 @@ typedef enum DependencyActionKind
 	DEP_ACTION_JOB_REVIVED
 } DependencyActionKind;
 
-/* cancel_seq for a cancellation that starts in the current transaction; see cancel.c */
+/* Special cancel_seq value, meaning that this transaction began the cancellation; see cancel.c */
 #define CANCEL_SEQ_CURRENT PG_INT64_MAX
 
 typedef struct DependencyAction
@@ -43,14 +43,22 @@ typedef struct DependencyAction
 	bool outcome_saved;        /* already written to jobq_internal.outcome? */
 	bool no_history;           /* outcome is final, and the queue keeps no history */
 	bool short_retention;      /* the job's row may be deleted within OUTCOME_RETENTION_USECS */
-	QueueSlot *slot;           /* the queue's slot, or NULL */
+	QueueSlot *slot;           /* the queue's shared memory slot, or NULL */
 	TimestampTz finished_at;   /* time of the call that finished the job */
-	int64 cancel_seq;          /* CANCEL_MEMBERS: start of the cancellation; see cancel.c */
+	/*
+	 * For DEP_ACTION_CANCEL_MEMBERS, a sequence number that records when the cancellation began. If
+	 * a member was redriven after that, it is not cancelled; see cancel.c.
+	 */
+	int64 cancel_seq;
 	int64 job_id;
 	union
 	{
 		int64 other_job_id;
-		const OutcomeRow *outcome_row; /* JOB_FINISHED: details to save, or NULL if none */
+		/*
+		 * For DEP_ACTION_JOB_FINISHED, the job's result and error in case we must save them, or
+		 * NULL
+		 */
+		const OutcomeRow *outcome_row;
 	};
 } DependencyAction;
 

@@ -7,8 +7,8 @@
  * also cancels the members of cancelled jobs, since either operation can trigger the other.
  *
  * When concurrent transactions finish dependencies of the same job, they can't see each other's
- * changes, yet exactly one must resolve the job: the one that deletes its last
- * jobq_internal.dependency row. They coordinate using job locks (job_lock.c).
+ * changes, yet exactly one must make the job ready or cancel it. Whichever transaction deletes the
+ * job's last jobq_internal.dependency row does so. They coordinate using job locks (job_lock.c).
  *
  * Those locks must be acquired in ascending order, but we don't know which we need until we have
  * read the dependents. We therefore work in rounds. Each round takes a new snapshot and does
@@ -48,14 +48,15 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-/* Per-commit work limits, each worth a few tens of milliseconds */
-#define MAX_FINISHED_JOBS 10000   /* finished jobs whose dependents we scan */
-#define MAX_UNVERIFIED_JOBS 1000  /* dependencies whose outcome we look up */
-#define MAX_DEPENDENTS 1000       /* dependents we may resolve */
-#define MAX_MEMBERS 1000          /* members of cancelled jobs we visit */
-#define MAX_PARENTS 2000          /* cancelled jobs whose members we scan */
-#define MAX_ROWS_PER_COMMIT 10000 /* jobq_internal.dependency rows we modify */
-#define MAX_JOB_VISITS 10000      /* job visits in all rounds; bounds cascades */
+/* Limits on the work done by one commit. Reaching any one takes a few tens of milliseconds. */
+#define MAX_FINISHED_JOBS 10000   /* max finished jobs to scan for dependents */
+#define MAX_UNVERIFIED_JOBS 1000  /* max dependencies to look up outcomes for */
+#define MAX_DEPENDENTS 1000       /* max dependent jobs to process */
+#define MAX_MEMBERS 1000          /* max batch members and children to cancel */
+#define MAX_PARENTS 2000          /* max cancelled jobs to scan for members */
+#define MAX_ROWS_PER_COMMIT 10000 /* max jobq_internal.dependency rows to modify */
+/* Maximum number of jobs examined, summed over all rounds. This limits cascading cancellations. */
+#define MAX_JOB_VISITS 10000
 /*
  * If a commit has more group actions than this, leave as much dependency work as possible to the
  * scheduler. Otherwise, we would hold our job locks for as long as it takes to apply those actions.
@@ -70,47 +71,57 @@ typedef struct FinishedDependency
 {
 	int64 id;
 	int64 min_dependent_id; /* dependents with lower IDs are already up to date */
-	int64 resume_id;        /* first dependent that the last round skipped, or 0 */
+	/* If the last round skipped any dependents, this is the ID of the first one; otherwise 0. */
+	int64 resume_id;
 	/*
-	 * Index of the action that finished the job, or -1 if we needn't save its outcome. The outcome
-	 * is saved only if another job has referenced this one.
+	 * Index of the job's DEP_ACTION_JOB_FINISHED entry in dependency_actions. If another job has
+	 * referenced this job, we use that entry to save the outcome. -1 means there is nothing to
+	 * save.
 	 */
 	int action_index;
 	JobOutcome outcome;        /* OUTCOME_NONE if the job has been redriven */
-	CommandId dead_command_id; /* as in DependencyAction */
+	CommandId dead_command_id; /* command that marked the job dead, if any */
 	/*
-	 * ID allocated when the job was last revived (see outcome_record_revival()). This is 0 if it
-	 * was never revived, or -1 if we haven't checked yet.
+	 * If the job was dead and then redriven or completed, this sequence number records when that
+	 * last happened (see outcome_record_revival()). It is 0 if it never happened, or -1 if we
+	 * haven't checked yet.
 	 */
 	int64 revive_seq;
 	JobLockMode lock_mode; /* lock required to scan the job's dependents */
-	bool lock_failed;      /* see defer_busy_jobs() */
+	bool lock_failed;      /* we couldn't lock the job, and left it for a later transaction */
 } FinishedDependency;
 
-/* A job whose members must be cancelled. */
+/* A cancelled job whose batch members or children must be cancelled too */
 typedef struct CancelledParent
 {
 	int64 id;
-	int64 resume_id;   /* member at which the last round hit a limit, or 0 */
-	int64 cancel_seq;  /* as in DependencyAction */
-	bool may_be_batch; /* a batch can gain members unless we lock it exclusively */
+	/*
+	 * If the last round hit a work limit, this is the ID of the next member to cancel; otherwise 0.
+	 */
+	int64 resume_id;
+	int64 cancel_seq; /* sequence number recording when the cancellation began */
+	/* If true, other transactions may add members unless we lock the job exclusively. */
+	bool may_be_batch;
 } CancelledParent;
 
-/* A member that we have already cancelled, spared, or deferred because it was locked */
+/*
+ * A batch member or child that we have already processed. We either cancelled it, found that it
+ * didn't need cancelling, or left it to the scheduler because it was locked.
+ */
 typedef struct VisitedMember
 {
 	int64 id;         /* hash key */
-	int64 cancel_seq; /* latest cancellation applied to this member */
+	int64 cancel_seq; /* identifies the latest cancellation that reached this member */
 } VisitedMember;
 
 /*
- * A dependency on another transaction's job. It had not completed when it was referenced, but may
- * have finished since.
+ * A dependency on another transaction's job. The job had not completed when the dependency was
+ * added, but may have finished since.
  */
 typedef struct UnverifiedDependency
 {
 	int64 id;               /* hash key */
-	int64 min_dependent_id; /* as in FinishedDependency */
+	int64 min_dependent_id; /* dependents with lower IDs are already up to date */
 	bool has_finished;      /* if true, the job is in finished_jobs at finished_index */
 	int finished_index;
 	JobLockMode lock_mode;
@@ -119,17 +130,20 @@ typedef struct UnverifiedDependency
 /* A job that is, or was, waiting for dependencies */
 typedef struct DependentJob
 {
-	int64 id;                  /* hash key */
-	int64 scan_start_id;       /* dependency ID at which to start scanning the job's rows */
-	int nunprocessed;          /* rows skipped in this round because we lack the lock */
-	AfterDeadPolicy policy;    /* see get_after_dead_policy() */
+	int64 id; /* hash key */
+	/* When searching for dependencies that still block the job, start at this job ID. */
+	int64 scan_start_id;
+	/* Number of dependency rows that we skipped in this round because we hadn't locked the job */
+	int nunprocessed;
+	AfterDeadPolicy policy;    /* cached after_dead policy */
 	bool policy_valid;         /* has policy been fetched in this round? */
 	bool needs_exclusive_lock; /* the job must be locked exclusively */
 	bool stopped_waiting;      /* no longer pending, so delete all its dependency rows */
 	bool row_replaced;         /* we have replaced one of its dependency rows */
 	bool batch_closed;         /* the job is a batch that was closed */
-	bool member_added; /* the job is a batch with a new member, so it must still be pending */
-	bool lock_failed;  /* see defer_busy_jobs() */
+	/* True if we added a member to this batch, and must verify that the batch is still pending */
+	bool member_added;
+	bool lock_failed; /* we couldn't lock the job, and left it for a later transaction */
 } DependentJob;
 
 SchedulerResolveState scheduler_resolve_state;
@@ -147,14 +161,14 @@ typedef struct ResolveState
 	List *parents;
 	HTAB *members;         /* VisitedMember entries; NULL if parents is empty */
 	int next_action_index; /* index of the next dependency action to collect */
-	int nchanged;          /* number of rows changed so far */
-	int nunprocessed;      /* number of rows postponed to the next round */
-	int ndeferred;         /* number of rows written for resolve_dependents.c */
-	int64 nvisits;         /* see MAX_JOB_VISITS */
+	int nchanged;          /* number of dependency rows changed so far */
+	int nunprocessed;      /* number of dependency rows postponed to the next round */
+	int ndeferred;         /* number of work items left for the scheduler */
+	int64 nvisits;         /* number of jobs examined, summed over all rounds */
 	JobLockSet locks;      /* locks for the current round */
 	bool unlimited;        /* ignore the work limits */
-	bool defer_all;        /* see MAX_GROUP_ACTIONS */
-	bool skipped_locked;   /* see defer_busy_jobs() */
+	bool defer_all;        /* leave as much work as possible to the scheduler */
+	bool skipped_locked;   /* did we postpone a job because we couldn't lock it? */
 	bool converged;        /* true if no further round is needed */
 	JobTables tables;
 	StoreTable *dependency;
@@ -181,7 +195,10 @@ holds_job_lock(const ResolveState *state, int64 id, bool exclusively)
 	return job_locks_cover(&state->locks, id, exclusively ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
 }
 
-/* Find or create a dependent's entry. Creating an entry forces another round. */
+/*
+ * Find or create the hash entry for a dependent job. If the entry is new, request another round of
+ * resolution to process it.
+ */
 static DependentJob *
 get_dependent(ResolveState *state, int64 id)
 {
@@ -212,7 +229,10 @@ can_track_dependent(ResolveState *state, int64 id)
 		   hash_search(state->dependents, &id, HASH_FIND, NULL) != NULL;
 }
 
-/* Queue work for resolve_dependents.c. cancel_seq is nonzero only in defer_remaining_work(). */
+/*
+ * Insert a jobq_internal.unresolved row for the scheduler to process (resolve_dependents.c).
+ * cancel_seq is nonzero only if a cancelled batch must be rescanned for new members.
+ */
 static void
 insert_unresolved_row(ResolveState *state, int64 id, int64 from_job, int64 cancel_seq)
 {
@@ -225,8 +245,8 @@ insert_unresolved_row(ResolveState *state, int64 id, int64 from_job, int64 cance
 }
 
 /*
- * Ask the scheduler to process a job's dependents with IDs >= from_job or, if from_job is 0, to
- * check the job's own dependencies. We don't need the job lock, since the scheduler acquires it
+ * Ask the scheduler to process a job's dependents with IDs >= from_job. If from_job is 0, it checks
+ * the job's own dependencies instead. We don't need the job lock, since the scheduler acquires it
  * after our commit becomes visible.
  */
 static void
@@ -258,7 +278,10 @@ delete_dependency_row(ResolveState *state, const DependencyRow *row)
 	ItemPointerData tid = row->tid;
 	TM_Result result = store_delete(state->dependency, &tid, false);
 
-	/* A job can be marked dead and finish again in one transaction. Retry with the new row. */
+	/*
+	 * If this transaction marked a job dead and then finished it again, we may already have
+	 * replaced this row. Run another round to process the new row.
+	 */
 	if (result == TM_SelfModified)
 		state->converged = false;
 	else if (result != TM_Ok)
@@ -273,7 +296,10 @@ add_finished_job(ResolveState *state, FinishedDependency job)
 	state->converged = false;
 }
 
-/* Collect a DEP_ACTION_JOB_FINISHED action for a job that may have dependents. */
+/*
+ * Handle a DEP_ACTION_JOB_FINISHED action by adding the job to finished_jobs, so that its
+ * dependents get updated. If we have reached a work limit, leave the job to the scheduler instead.
+ */
 static void
 collect_finished_job(ResolveState *state, DependencyAction *action)
 {
@@ -307,12 +333,13 @@ collect_finished_job(ResolveState *state, DependencyAction *action)
 }
 
 /*
- * Collect an action for a dependency that may have finished. If it turns out to have finished,
- * process_finished_job() will update its dependents.
+ * Remember to check whether the action's dependency has finished. If it has, process_finished_job()
+ * will update its dependents.
  *
- * A transaction that adds dependents is responsible only for those, so its lock lets others
- * reference the job concurrently. The scheduler needs an exclusive lock, because it acts on behalf
- * of a commit that finished or referenced the job without locking it.
+ * If we are adding dependents, we only have to update our own, so we use a lock mode that lets
+ * other transactions reference the job concurrently. The scheduler needs an exclusive lock, because
+ * it is taking over from an earlier commit, which may have finished or referenced the job without
+ * locking it.
  */
 static void
 collect_unverified_dependency(ResolveState *state, const DependencyAction *action)
@@ -325,7 +352,10 @@ collect_unverified_dependency(ResolveState *state, const DependencyAction *actio
 	UnverifiedDependency *unverified = hash_search(state->unverified, &action->other_job_id,
 												   has_capacity ? HASH_ENTER : HASH_FIND, &found);
 
-	/* One call covers all dependents with IDs >= action->job_id, so skip redundant calls. */
+	/*
+	 * The call below handles all our dependents with IDs >= action->job_id, so skip it if we have
+	 * already made it with the same or a lower ID.
+	 */
 	if (action->kind == DEP_ACTION_ADD_DEPENDENT &&
 		(unverified == NULL || !found || action->job_id < unverified->min_dependent_id))
 		outcome_ignore_earlier_failures(action->other_job_id, action->job_id);
@@ -341,7 +371,7 @@ collect_unverified_dependency(ResolveState *state, const DependencyAction *actio
 			.id = action->other_job_id, .min_dependent_id = action->job_id, .lock_mode = mode};
 }
 
-/* Delete the self-dependency row that keeps a batch open. */
+/* Close a batch. An open batch depends on itself, so delete that dependency row. */
 static void
 close_batch(ResolveState *state, int64 id)
 {
@@ -354,8 +384,9 @@ close_batch(ResolveState *state, int64 id)
 }
 
 /*
- * Collect an action that affects a dependent. DEP_ACTION_ADD_MEMBER is never deferred to the
- * scheduler, because we must verify before committing that the batch still accepts members.
+ * Record an action in the hash entry for the dependent job that it affects. If we are tracking too
+ * many dependents, leave the job to the scheduler instead. DEP_ACTION_ADD_MEMBER is exempt from
+ * that limit, because we must verify before committing that the batch still accepts members.
  */
 static void
 collect_dependent(ResolveState *state, const DependencyAction *action)
@@ -386,7 +417,11 @@ defer_cancellation(int64 id, int64 from_job, int64 cancel_seq)
 	scheduler_request_task(TASK_CANCEL_MEMBERS, DT_NOBEGIN);
 }
 
-/* Collect a DEP_ACTION_CANCEL_MEMBERS action. Members always have higher IDs than their parent. */
+/*
+ * Handle a DEP_ACTION_CANCEL_MEMBERS action by adding the job to state->parents. If that list is
+ * full, have the scheduler cancel the members instead. It can start at job_id + 1, because members
+ * always have higher IDs than their parent.
+ */
 static void
 collect_cancelled_parent(ResolveState *state, const DependencyAction *action)
 {
@@ -406,7 +441,7 @@ collect_cancelled_parent(ResolveState *state, const DependencyAction *action)
 	state->parents = lappend(state->parents, parent);
 }
 
-/* Collect the dependency actions recorded since the last call. */
+/* Add the dependency actions recorded since the last call to our work lists. */
 static void
 collect_actions(ResolveState *state)
 {
@@ -436,8 +471,8 @@ collect_actions(ResolveState *state)
 }
 
 /*
- * Cancel those of a parent's members that we haven't visited yet, subject to the work limits. *rows
- * counts the jobq_internal.member rows read in this round.
+ * Cancel a job's batch members or children, skipping any that we have already processed. Stop if we
+ * reach a work limit. *rows counts the jobq_internal.member rows read in this round.
  */
 static void
 cancel_members_of_parent(ResolveState *state, CancelledParent *parent, int *rows)
@@ -476,8 +511,8 @@ cancel_members_of_parent(ResolveState *state, CancelledParent *parent, int *rows
 }
 
 /*
- * Collect new actions and cancel members recursively. We rescan every parent in each round, because
- * a batch can gain members between rounds.
+ * Add any new actions to our work lists, and recursively cancel the members of cancelled jobs. We
+ * rescan every cancelled job in each round, because a batch can gain members between rounds.
  */
 static void
 collect_actions_and_cancel(ResolveState *state)
@@ -503,7 +538,10 @@ defer_remaining_work(ResolveState *state)
 	{
 		const CancelledParent *parent = list_nth(state->parents, i);
 
-		/* Without the lock, we could miss a new member. Have the scheduler lock and rescan. */
+		/*
+		 * If we haven't locked the batch exclusively, we may have missed a new member. Have the
+		 * scheduler lock the batch and scan it again.
+		 */
 		if (parent->may_be_batch && !holds_job_lock(state, parent->id, true))
 			insert_unresolved_row(state, parent->id, 0, parent->cancel_seq);
 		if (parent->resume_id != 0)
@@ -533,9 +571,9 @@ build_lock_set(ResolveState *state)
 }
 
 /*
- * In the scheduler, defer the jobs that we failed to lock to a later transaction, and exclude them
- * from further rounds. That transaction redoes all their scans, so partial work from earlier rounds
- * is harmless.
+ * If the scheduler failed to lock any jobs, leave them for a later transaction and skip them in our
+ * remaining rounds. The later transaction processes each job from scratch, so it doesn't matter if
+ * we have already done part of the work.
  */
 static void
 defer_busy_jobs(ResolveState *state)
@@ -617,8 +655,9 @@ find_pending_job(ResolveState *state, int64 id, QueueInfo **queue, Ticket *ticke
 }
 
 /*
- * Clear dependent->stopped_waiting if the job is pending again, which await() can cause. Its
- * dependency rows then belong to the new wait, and must not be deleted.
+ * A job that stopped waiting can become pending again by calling await(). If it has, clear
+ * dependent->stopped_waiting, because its dependency rows now belong to the new wait and must not
+ * be deleted.
  */
 static void
 recheck_stopped_waiting(ResolveState *state, DependentJob *dependent)
@@ -656,7 +695,10 @@ get_after_dead_policy(ResolveState *state, DependentJob *dependent)
 	return dependent->policy;
 }
 
-/* Rewrite a dependency row with the given outcome and keeps_pending; see DependencyRow. */
+/*
+ * Rewrite a dependency row to record the given outcome. If keeps_pending is true, the row continues
+ * to block the dependent job.
+ */
 static void
 replace_dependency_row(ResolveState *state, const DependencyRow *row, JobOutcome outcome,
 					   bool keeps_pending)
@@ -670,7 +712,10 @@ replace_dependency_row(ResolveState *state, const DependencyRow *row, JobOutcome
 	store_insert(state->dependency, &slot, 1);
 }
 
-/* Was the dependency marked dead and then revived before this row could be updated? */
+/*
+ * Return true if the dependency became a dead job, but was redriven or completed before that
+ * failure was recorded in this row.
+ */
 static bool
 missed_dead_outcome(ResolveState *state, FinishedDependency *finished, const DependencyRow *row)
 {
@@ -682,8 +727,8 @@ missed_dead_outcome(ResolveState *state, FinishedDependency *finished, const Dep
 }
 
 /*
- * Update or delete a row whose dependency has finished, according to the dependent's policy. The
- * caller must hold the dependent's lock.
+ * A dependency has finished, so update or delete its row according to the dependent's after_dead
+ * policy. The caller must hold the dependent's lock.
  */
 static void
 apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const DependencyRow *row,
@@ -695,8 +740,8 @@ apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const Depende
 	Assert(holds_job_lock(state, dependent->id, false));
 
 	/*
-	 * If the dependency was dead for a time and this row never recorded that, treat it as dead
-	 * despite any later outcome. The exception is after_dead => 'wait'.
+	 * If the dependency was dead for a time and this row never recorded that, treat the dependency
+	 * as dead. However, with after_dead => 'wait', a later outcome takes precedence.
 	 */
 	if (missed_dead_outcome(state, finished, row) &&
 		(outcome == OUTCOME_NONE || get_after_dead_policy(state, dependent) != AFTER_DEAD_WAIT))
@@ -715,8 +760,8 @@ apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const Depende
 /*
  * Does this dependency row, read from "slot", need to be updated with the job's outcome?
  *
- * Only a dead job can go on to have another outcome. A dead outcome doesn't apply to rows that we
- * inserted after marking the job dead, because it may have been redriven in between.
+ * A job's outcome can change only if the job is dead. If we inserted the row after marking the job
+ * dead, that failure doesn't apply to the row, because the job may have been redriven in between.
  */
 static bool
 row_needs_outcome(const FinishedDependency *finished, const DependencyRow *row,
@@ -734,8 +779,9 @@ row_needs_outcome(const FinishedDependency *finished, const DependencyRow *row,
 /*
  * Update a finished job's dependents, subject to the work limits. "scan" is reused across calls.
  *
- * If another job has ever referenced this one, save the outcome, since that job can ask for it even
- * after it has stopped waiting. Otherwise there can be no dependents, so we skip the scan.
+ * If the job has ever been referenced as a dependency, also save its outcome, because a dependent
+ * can ask for the outcome even after it has stopped waiting. If it has never been referenced, it
+ * has no dependents, so we skip the scan.
  */
 static void
 process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *finished)
@@ -828,7 +874,10 @@ verify_dependency(ResolveState *state, UnverifiedDependency *unverified)
 	}
 }
 
-/* Delete the dependency rows of a job that has stopped waiting, deferring any beyond the limit. */
+/*
+ * Delete the dependency rows of a job that has stopped waiting. If we reach the work limit, leave
+ * the remaining rows to the scheduler.
+ */
 static void
 delete_job_dependencies(ResolveState *state, int64 id)
 {
@@ -882,8 +931,8 @@ typedef enum DependentVerdict
  * The caller must have locked the job exclusively before taking the snapshot. If batch_closed is
  * true, ignore the row that keeps the batch open.
  *
- * A row that another transaction is deleting still counts as blocking. That transaction must be
- * between rounds, and will recheck and resolve the job once it has reacquired its locks.
+ * If another transaction is deleting a row, we still count the row as blocking. That transaction
+ * has temporarily released its job locks, and will recheck the job once it has reacquired them.
  */
 static DependentVerdict
 evaluate_dependent(ResolveState *state, DependentJob *dependent, Snapshot snapshot,
@@ -911,7 +960,8 @@ evaluate_dependent(ResolveState *state, DependentJob *dependent, Snapshot snapsh
 
 /*
  * Cancel a pending job if its after_dead policy requires it. The caller must hold the job's lock
- * exclusively. This has to happen within a round, because finishing the job may require more locks.
+ * exclusively. This can't wait until after the last round, because cancelling the job may require
+ * more locks.
  */
 static void
 cancel_dependent_by_policy(ResolveState *state, DependentJob *dependent)
@@ -938,9 +988,9 @@ cancel_dependent_by_policy(ResolveState *state, DependentJob *dependent)
 }
 
 /*
- * Check one dependent, and cancel it if its policy requires. If it may have no dependencies left,
- * set needs_exclusive_lock, so that release_ready_dependents() can make the final decision under an
- * exclusive lock.
+ * Check one dependent job, and cancel it if its after_dead policy requires that. If the job might
+ * have no dependencies left, set needs_exclusive_lock, so that release_ready_dependents() can make
+ * the final decision under an exclusive lock.
  *
  * Raises 55000 if we have added a member to a batch that is no longer pending.
  */
@@ -1061,8 +1111,9 @@ compare_job_ids(const void *a, const void *b)
 }
 
 /*
- * Release the pending jobs that have no dependencies left, in ID order. Before that, delete the
- * dependency rows of jobs that have stopped waiting, and the self-dependencies of closed batches.
+ * Let pending jobs run if they have no dependencies left, processing them in ID order. First,
+ * though, delete obsolete dependency rows: if a job has stopped waiting, delete all its rows, and
+ * if a batch was closed, delete the row that kept it open.
  *
  * Those deletions must wait until we hold our final set of locks. Otherwise, another transaction
  * could see the deletion in progress and leave the job for us to resolve, and if we then aborted,
@@ -1085,8 +1136,8 @@ release_ready_dependents(ResolveState *state)
 		if (dependent->lock_failed)
 			continue;
 		/*
-		 * If another transaction ended the job's wait between our rounds, it couldn't see the rows
-		 * that we replaced, so we have to delete them.
+		 * Another transaction may have cancelled or started the job while our locks were released.
+		 * If so, it couldn't see the dependency rows that we rewrote, so we must delete them.
 		 */
 		dependent->stopped_waiting |= dependent->row_replaced;
 		recheck_stopped_waiting(state, dependent);
@@ -1162,7 +1213,10 @@ dependency_resolve(bool prepare, bool unlimited)
 	if (dependency_actions.nitems == 0 || dependency_can_skip_resolve())
 		return;
 	state.unlimited = unlimited || has_revived_own_dead_job();
-	/* Dependents added between now and COMMIT PREPARED would miss that the job had been dead. */
+	/*
+	 * If a dependent were added before COMMIT PREPARED, it would never learn that the job had been
+	 * dead.
+	 */
 	if (prepare && has_revived_own_dead_job())
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has revived a dead job"),

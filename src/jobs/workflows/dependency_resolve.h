@@ -7,8 +7,8 @@ typedef struct SchedulerResolveState
 {
 	bool wait_for_locks; /* in: wait for job locks, as regular backends do */
 	bool skipped_locked; /* out: a job was deferred because it was locked */
-	int nchanged;        /* out: jobq_internal.dependency rows modified */
-	int ndeferred;       /* out: rows queued for resolve_dependents.c */
+	int nchanged;        /* out: number of jobq_internal.dependency rows modified */
+	int ndeferred;       /* out: number of work items left for resolve_dependents.c */
 } SchedulerResolveState;
 
 extern SchedulerResolveState scheduler_resolve_state;

@@ -8,7 +8,8 @@
  * one, and erase_flush_jobs() before it returns. Batching avoids reopening the tables for every
  * job, and lets us skip empty tables.
  *
- * Outcome rows lose only their content, because dependents and schedules still need the state.
+ * We clear an outcome row's result and error but keep the row, because dependents and schedules
+ * still need to know how the job finished.
  *
  * We never wait for a row lock. The scheduler later erases whatever was locked or still needed, as
  * well as the data of jobs that expire from the history (delete_expired_rows.c and trim_history.c).
@@ -28,7 +29,10 @@
 
 #define ERASE_BATCH_SIZE 1000
 
-/* Check at most this many of a job's dependents. If it has more, leave it to the scheduler. */
+/*
+ * Maximum number of dependents to check before erasing a job's outcome. If the job has more, the
+ * erasure is left to the scheduler.
+ */
 #define MAX_DEPENDENTS 1000
 
 typedef struct JobToErase
@@ -159,8 +163,8 @@ find_dependencies(EraseState *state)
 }
 
 /*
- * Erase the outcomes of the jobs in jobs_to_erase. Do the same for their dependencies, if those
- * have been deleted and no other job needs their outcomes.
+ * Erase the saved results and errors of the jobs in jobs_to_erase. If one of their dependencies has
+ * also been deleted, erase its result and error too, unless another job needs them.
  */
 static void
 erase_outcomes(StoreTable *outcome, Snapshot snapshot)

@@ -10,7 +10,7 @@
  * - any other job finishes and, at commit, is referenced or may have uncommitted dependents
  * - a job that may have uncommitted dependents is deleted from the history
  * - an already finished job is referenced in "after" or await()
- * - a dead job is revived, and a dependent or a cancellation might miss that it was dead
+ * - a dead job is redriven or completed, and a dependent or cancellation might miss the failure
  * - a job finishes without leaving history and, at commit, wait_job() may be waiting for it
  * - the transaction that finished a job is prepared, or commits much later
  *
@@ -23,8 +23,8 @@
  * Finishing a scheduled job also writes a row, which avoids locking the schedule. The row is kept
  * for as long as schedule_run references the job. Scheduled jobs are recognized by their
  * scheduled_at header. A producer can set that header too, but no run will reference its job. The
- * row omits the result and negates the ID, so that dependents cannot find a job that should have
- * been forgotten.
+ * row omits the result and negates the job ID, so that dependents cannot use it to find the job
+ * after the job's retention period has expired.
  *
  * When a job is deleted, erase.c clears the result and error in its rows.
  *
@@ -55,7 +55,10 @@ typedef struct ReferencedJob
 
 DeferredList referenced_jobs = {NULL, sizeof(ReferencedJob), 0, 0};
 
-/* Compute check_at for a new row, and schedule the given cleanup task for that time. */
+/*
+ * Return the time at which the scheduler should check whether a new outcome or member row can be
+ * deleted, and schedule the given cleanup task for that time.
+ */
 TimestampTz
 outcome_schedule_cleanup(TaskId task)
 {
@@ -68,9 +71,12 @@ outcome_schedule_cleanup(TaskId task)
 }
 
 /*
- * Return the time until which all outcomes must be retained because of a hung commit. During the
- * hang, other transactions may have added dependencies on the jobs that the commit finished, and
- * the dependencies that it added were invisible to the scheduler.
+ * If a commit has hung, return the time until which all outcomes must be retained. If none has, the
+ * result is in the past.
+ *
+ * There are two reasons to retain them. First, jobs finished by the hung transaction still looked
+ * live, so other transactions may have added dependencies on them. Second, the hung transaction may
+ * have added dependencies of its own, which the scheduler couldn't see.
  */
 TimestampTz
 outcome_retain_until(DbSlot *db)
@@ -78,7 +84,7 @@ outcome_retain_until(DbSlot *db)
 	return hanging_commits_last_seen(db) + OUTCOME_RETENTION_USECS;
 }
 
-/* Insert an outcome row with a fresh check_at. The table is opened on demand if *table is NULL. */
+/* Insert an outcome row, and start its retention period. If *table is NULL, open the table. */
 static void
 insert_outcome_row(StoreTable **table, OutcomeRow row)
 {
@@ -166,7 +172,8 @@ save_schedule_run_outcome(TupleTableSlot *job, int headers_column, OutcomeRow ro
 }
 
 /*
- * A user has cancelled or deleted a dead job. If a schedule enqueued it, record that for the run.
+ * Called when a user cancels or deletes a dead job. If a schedule enqueued the job, record the
+ * removal in an outcome row for that schedule run.
  */
 void
 outcome_record_dismissal(TupleTableSlot *dead)
@@ -200,8 +207,8 @@ outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz n
 		(OutcomeRow){
 			.job_id = action->job_id, .queue_id = queue->id, .outcome = outcome, .error = error});
 	/*
-	 * Always save a batch member's outcome. Also save it if the job was previously dead, to
-	 * supersede any row that still says so.
+	 * Always save a batch member's outcome. Also save the outcome if the job was previously dead,
+	 * because an older outcome row may still show the job as dead.
 	 */
 	if (!no_batch || slot_bool(job, Anum_job_was_dead))
 		save_outcome_now(action, job, result, error);
@@ -223,18 +230,24 @@ outcome_record_deletion(QueueInfo *queue, int64 job_id, bool was_dead)
 	}
 }
 
-/* Save a dead job's outcome again, with the error that its worker reported late. */
+/*
+ * A worker has reported an error after its job was marked dead. Save the job's outcome again, with
+ * that error.
+ */
 void
 outcome_update_error(TupleTableSlot *dead, const text *error)
 {
 	OutcomeRow row = outcome_from_dead_letter(dead);
 
 	row.error = error;
-	row.ended = clock_now(); /* the row with the latest time wins */
+	row.ended = clock_now(); /* readers use the row with the latest time */
 	save_outcome_row(row);
 }
 
-/* Save an action's outcome unless already saved. The table is opened if *table is NULL. */
+/*
+ * Save the outcome from a DEP_ACTION_JOB_FINISHED action, unless it has already been saved. If
+ * *table is NULL, open the table.
+ */
 void
 outcome_save(StoreTable **table, const DependencyAction *action)
 {
@@ -244,9 +257,9 @@ outcome_save(StoreTable **table, const DependencyAction *action)
 }
 
 /*
- * Might this outcome become visible long after the job finished? That matters because history and
- * outcome retention are measured from the finish time. Deletions are exempt, since they need no
- * outcome row unless they supersede a dead outcome.
+ * Return true if our transaction might commit long after this job finished. That matters because
+ * history and outcome retention are measured from the finish time. A deleted job counts only if it
+ * was previously dead, since it needs no outcome row otherwise.
  */
 static bool
 becomes_visible_late(const DependencyAction *action, bool prepare, TimestampTz now)
@@ -257,9 +270,9 @@ becomes_visible_late(const DependencyAction *action, bool prepare, TimestampTz n
 }
 
 /*
- * Save an outcome for which becomes_visible_late() is true. We make the row due for checking
- * immediately, so that its retention period starts when the scheduler first sees it, however late
- * we commit (see delete_expired_rows.c).
+ * Save a job's outcome when our transaction might commit long after the job finished. We ask the
+ * scheduler to check the row as soon as it is visible. The row's retention period then starts with
+ * that check, however late we commit (see delete_expired_rows.c).
  */
 static void
 save_late_outcome(StoreTable **table, Snapshot snapshot, const DependencyAction *action)
@@ -274,10 +287,13 @@ save_late_outcome(StoreTable **table, Snapshot snapshot, const DependencyAction 
 }
 
 /*
- * Before commit or PREPARE, save the outcomes that will become visible late, since other
- * transactions can reference those jobs until then. Also save the outcomes of jobs that leave no
- * history, if wait_job() may be waiting for them. A wait that starts after this point is treated as
- * starting after the job finished.
+ * Before commit or PREPARE, save outcomes that could otherwise be lost. There are two cases.
+ *
+ * If we might commit long after a job finished, we save its outcome because other transactions can
+ * add dependencies on the job until we commit.
+ *
+ * If a job leaves no history, we save its outcome if wait_job() may be waiting for it. A wait_job()
+ * call that starts after this point is treated as starting after the job finished.
  *
  * We also register the commit, so that outcome_retain_until() will notice if it hangs.
  */
@@ -312,7 +328,7 @@ outcome_precommit(bool prepare)
 		store_close(table);
 }
 
-/* Does the job have a dependent whose dependency row has no outcome yet? */
+/* Return true if any dependency row that refers to this job has no outcome recorded yet. */
 static bool
 has_unresolved_dependent(int64 job_id)
 {
@@ -334,8 +350,9 @@ has_unresolved_dependent(int64 job_id)
 }
 
 /*
- * Return true if the scheduler may still have members of a cancelled job to cancel. Any row in
- * jobq_internal.unresolved could lead to that.
+ * Return true if the scheduler might still be cancelling some job's members. Any row in
+ * jobq_internal.unresolved could lead to a cancellation, so we just check whether the table has
+ * rows.
  */
 static bool
 cancellation_in_progress(void)
@@ -356,10 +373,11 @@ cancellation_in_progress(void)
 /*
  * Record that a dead job is being revived, that is, redriven or completed late.
  *
- * Dependents and cancellations that the scheduler hasn't processed yet must still see the job as
- * dead, so we save that outcome. This includes dependents in open transactions, which might commit
- * before we do. We store a newly allocated ID with the outcome. Since IDs only increase, it shows
- * which dependents and cancellations predate the revival.
+ * The scheduler may not have processed all dependents and cancellations yet. They must still see
+ * the job as dead, so we save that outcome. Dependents in other open transactions need it too,
+ * since they might commit before we do. We store a newly allocated ID with the outcome. IDs only
+ * increase, so comparing against that ID shows whether a dependent or cancellation came before the
+ * revival.
  */
 void
 outcome_record_revival(QueueInfo *queue, TupleTableSlot *dead)
@@ -378,13 +396,13 @@ outcome_record_revival(QueueInfo *queue, TupleTableSlot *dead)
 }
 
 /*
- * At pre-commit, make the dependents that we added to a job ignore its earlier failure, if the job
- * was dead but another transaction has since revived it. Our dependents are those with IDs >=
- * from_job.
+ * At pre-commit, check whether job_id was dead and another transaction has since redriven or
+ * completed it. If so, make the dependents that we added ignore that failure. Our dependents have
+ * IDs >= from_job.
  *
- * To other transactions, the dependents don't exist until we commit, so that failure must not
- * affect them (rule 2 of the specification). We advance "since" in their dependency rows so that
- * they no longer predate the revival.
+ * Other transactions can't see these dependents until we commit, so an earlier failure must not
+ * affect them (rule 2 of the specification). We advance the "since" column of their dependency
+ * rows, so that they count as having been added after the job stopped being dead.
  */
 void
 outcome_ignore_earlier_failures(int64 job_id, int64 from_job)
@@ -441,12 +459,12 @@ outcome_from_history(TupleTableSlot *history)
 }
 
 /*
- * Before a history row is deleted, save its outcome if an open transaction may have referenced the
- * job while it was live. The commit that finished the job relied on the history to provide the
- * outcome.
+ * Save a job's outcome, if necessary, before its history row is deleted. An open transaction may
+ * have added a dependency on the job while it was live, and the history row may be the only record
+ * of how the job finished.
  *
- * If we finished the job ourselves, others can still reference it until we commit, so make
- * pre-commit reconsider as well.
+ * If we finished the job ourselves, other transactions can still add dependencies on it until we
+ * commit. In that case, set a flag so that we check again at pre-commit.
  */
 void
 outcome_save_before_delete(TupleTableSlot *history)
@@ -470,9 +488,9 @@ find_final_outcome(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 	OutcomeRow row = {0};
 	bool is_saved = store_outcome_find(snapshot, job_id, &row);
 	/*
-	 * Reuse an existing row only if it will be retained long enough. Our transaction may stay open
-	 * for another 30 minutes, and the commit itself may then be slow without being detected as
-	 * hung.
+	 * Reuse an existing outcome row only if it will be retained long enough. Our transaction may
+	 * stay open for another 30 minutes without rechecking the row. We also allow extra time for a
+	 * commit that is slow, but not slow enough to be detected as hung.
 	 */
 	bool copy = !is_saved || lookup->force_outcome_copy ||
 				row.check_at < clock_now() + OUTCOME_RETENTION_USECS * 3 / 4;
@@ -490,7 +508,7 @@ find_final_outcome(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 							&lookup->finished_lookup.row->tts_tid, LEASE_KEY_SHARE))
 		{
 			copy = true;
-			last.ended = Max(last.ended, row.ended); /* the row with the latest time wins */
+			last.ended = Max(last.ended, row.ended); /* readers use the row with the latest time */
 		}
 		row = last;
 	}
@@ -527,9 +545,9 @@ outcome_find(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 }
 
 /*
- * Return the tag of the lock that a transaction holds after adding a dependency on a job in this
- * queue. The lock only advertises that fact: it is always acquired in share mode, so it never
- * blocks.
+ * Return the tag for a queue's reference lock. A transaction holds this lock to advertise that it
+ * has added a dependency on one of the queue's jobs. The lock is always acquired in share mode, so
+ * it never blocks.
  */
 static LOCKTAG
 reference_lock_tag(int32 queue_id)
@@ -540,7 +558,7 @@ reference_lock_tag(int32 queue_id)
 	return tag;
 }
 
-/* Has another open or prepared transaction referenced a job in this queue? */
+/* Has another open or prepared transaction added a dependency on a job in this queue? */
 bool
 outcome_has_uncommitted_dependents(int32 queue_id)
 {
@@ -551,7 +569,10 @@ outcome_has_uncommitted_dependents(int32 queue_id)
 	return holders > 0;
 }
 
-/* Record that we have referenced a job, whose outcome must still be available when we commit. */
+/*
+ * Record that we have added a dependency on a job. The job's outcome must still be available when
+ * we commit.
+ */
 void
 outcome_record_reference(int64 job_id, int32 queue_id)
 {
@@ -566,12 +587,12 @@ outcome_record_reference(int64 job_id, int32 queue_id)
 }
 
 /*
- * Check that a referenced job's state can still be determined, and save its outcome again if
- * necessary.
+ * Check that we can still determine the state of a job that we depend on, and save its outcome
+ * again if necessary.
  *
- * If is_stale is true, we referenced the job long ago, so we believe that it is dead only if it
- * still has a dead letter. A saved outcome could be our own copy, and the job may since have been
- * redriven, finished and expired from the history.
+ * is_stale means that we added the dependency long ago. In that case, we treat the job as dead only
+ * if it still has a dead letter. An outcome row isn't enough: we may have written that row
+ * ourselves, and the job may since have been redriven, finished and expired from the history.
  */
 static bool
 outcome_is_still_known(OutcomeLookup *lookup, int64 job_id, bool is_stale)
@@ -588,8 +609,9 @@ outcome_is_still_known(OutcomeLookup *lookup, int64 job_id, bool is_stale)
 }
 
 /*
- * At pre-commit, renew the outcomes of jobs that we referenced so long ago that the scheduler might
- * delete them. A prepared transaction can stay open indefinitely, so it renews them all.
+ * At pre-commit, make sure that the outcomes of our dependencies are still retained. If we added a
+ * dependency long ago, the scheduler might be about to delete its outcome, so we save it again. A
+ * prepared transaction can stay open indefinitely, so at PREPARE we do this for every dependency.
  *
  * Raises 42704 if an outcome is already gone: the job may have completed, and its dependents would
  * wait forever or miss its result. Raises 0A000 on PREPARE if a referenced job is dead, because it

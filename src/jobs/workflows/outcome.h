@@ -9,8 +9,9 @@
 #include "store/store.h"
 
 /*
- * Minimum lifetime of an outcome row, needed because the scheduler can't see uncommitted
- * dependents. A transaction relies on a row for up to half of this time before rechecking it.
+ * Minimum lifetime of an outcome row. A row that looks unused to the scheduler may still be needed
+ * by an uncommitted dependent. If a transaction commits more than half this time after referencing
+ * a job, it rechecks the job's outcome first.
  */
 #define OUTCOME_RETENTION_USECS USECS_PER_HOUR
 
@@ -19,10 +20,12 @@ typedef struct OutcomeLookup
 {
 	JobOutcome outcome; /* OUTCOME_NONE if the job is live */
 	int32 queue_id;
-	bool is_own_job;         /* the job is live, and our transaction wrote its row */
-	OutcomeRow row;          /* the finished job's details; valid until the next lookup */
-	bool read_only;          /* option: don't save outcomes; the caller has already done so */
-	bool force_outcome_copy; /* option: save our own copy even if a row exists */
+	bool is_own_job; /* the job is live, and our transaction wrote its row */
+	OutcomeRow row;  /* the finished job's details; valid until the next lookup */
+	/* Input: if true, only look up the outcome, and never write to jobq_internal.outcome. */
+	bool read_only;
+	/* Input: if true, insert a new outcome row even if the job already has one. */
+	bool force_outcome_copy;
 	StoreTable *job_table;
 	StoreTable *outcome_table;
 	FinishedJobLookup finished_lookup;

@@ -39,14 +39,20 @@
 #include "jobs/workflows/step.h"
 #include "store/store_step.h"
 
-/* Fetch a job's inbox row into step->read_slot. Returns false if there is none. */
+/*
+ * Fetch a job's inbox row, which records its latest wait, into step->read_slot. Returns false if
+ * there is none.
+ */
 static bool
 find_inbox(StoreTable *step, Snapshot snapshot, int64 job_id)
 {
 	return store_step_fetch(step, snapshot, job_id, STEP_KIND_INBOX, CStringGetTextDatum(""));
 }
 
-/* Lock a job's inbox, and thereby its signals and waits, until end of transaction. May block. */
+/*
+ * Lock a job's inbox row until end of transaction, waiting if necessary. This lock protects all of
+ * the job's signals and waits.
+ */
 void
 signals_lock_inbox(QueueInfo *queue, int64 job_id)
 {
@@ -202,8 +208,8 @@ read_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
 }
 
 /*
- * Fetch the wait on which a job was last suspended. Returns false if there is none, if it is
- * already resolved, or if a matching signal has arrived.
+ * Find out what a job was waiting for when it was last suspended, and fill in *wait. Returns false
+ * if there is no such wait, if the wait has ended, or if a matching signal has arrived.
  */
 bool
 signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
@@ -248,7 +254,7 @@ link_row_to_wait(StoreTable *step, TupleTableSlot *old, const SignalWait *wait)
 	update_step_row(step, old->tts_tid, row, wait->job_id);
 }
 
-/* Resolve a wait with the signal in "row", and mark the signal as consumed. */
+/* End a wait by delivering the signal in "row" to it, and mark the signal as consumed. */
 static void
 consume_signal(StoreTable *step, TupleTableSlot *row, SignalWait *wait)
 {
@@ -268,8 +274,8 @@ consume_signal(StoreTable *step, TupleTableSlot *row, SignalWait *wait)
 }
 
 /*
- * Resolve an open wait if a matching signal has arrived or the deadline has passed. Returns the
- * signal's arrival time, or the wait's start time if that is later or there was no signal.
+ * End a wait if a matching signal has arrived or the deadline has passed. If a matching signal
+ * arrived after the wait began, return its arrival time. Otherwise, return the wait's start time.
  */
 static TimestampTz
 try_resolve_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
@@ -308,13 +314,12 @@ build_wait_row(StoreTable *step, const SignalWait *wait, int64 token, TimestampT
 }
 
 /*
- * Start or replay a wait for the run identified by "token", and set its outcome and result. If the
- * wait already exists, its stored timestamps override the caller's. The caller must have locked the
- * job.
+ * Start waiting for a signal, or replay a wait from an earlier run, and set the outcome and result
+ * in *wait. "token" identifies the current run. If the wait already exists, its stored timestamps
+ * override the caller's. The caller must have locked the job.
  *
- * If the wait remains open, a later signal will wake the job only if has_inbox is true, meaning
- * that the caller holds the inbox lock. Raises JQ001 if the job has finished, or JQ003 if it has
- * too many waits.
+ * has_inbox says whether the caller has locked the job's inbox row. If it hasn't, a later signal
+ * will not wake the job. Raises JQ001 if the job has finished, or JQ003 if it has too many waits.
  */
 void
 signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox)

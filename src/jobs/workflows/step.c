@@ -79,8 +79,8 @@ steps_mark_in_use(QueueInfo *queue)
 
 /*
  * Lock the job at "position" in the lease, so that no one else can finish it until our transaction
- * ends. The result is as for store_lease_lock_job(). If "cost" is not NULL, it receives the cost
- * that the job was enqueued with.
+ * ends. Returns TM_Ok, TM_WouldBlock, or TM_Deleted if the job is no longer active under this
+ * lease. If "cost" is not NULL, it receives the cost that the job was enqueued with.
  */
 static TM_Result
 lock_job(const Lease *lease, int position, LeaseLockMode lock, bool wait, int32 *cost)
@@ -98,7 +98,10 @@ lock_job(const Lease *lease, int position, LeaseLockMode lock, bool wait, int32 
 		StoreTable *leases = store_open(TABLE_LEASE);
 		Lease row = *lease;
 
-		/* Keep others from locking the lease and then deadlocking on the job; see ../locks.md. */
+		/*
+		 * Also try to lock the lease. Otherwise, another transaction could lock it and then wait
+		 * for the job, which could deadlock with us; see ../locks.md.
+		 */
 		(void) store_lease_try_lock(leases, &row, LEASE_KEY_SHARE);
 		store_close(leases);
 	}
@@ -108,10 +111,12 @@ lock_job(const Lease *lease, int position, LeaseLockMode lock, bool wait, int32 
 /* Current lockers of a job and its group lease */
 typedef struct JobLockHolders
 {
-	TransactionId job_xid;   /* other transaction with more than a key-share lock on the job */
-	TransactionId lease_xid; /* likewise for the lease */
-	bool lease_exclusive;    /* another transaction has locked the lease exclusively */
-	bool we_hold_job;        /* we hold a lock on the job, in any mode */
+	/* If another transaction holds more than a key-share lock on the job, this is its XID. */
+	TransactionId job_xid;
+	/* If another transaction holds more than a key-share lock on the lease, this is its XID. */
+	TransactionId lease_xid;
+	bool lease_exclusive; /* another transaction has locked the lease exclusively */
+	bool we_hold_job;     /* we hold a lock on the job, in any mode */
 	bool we_hold_lease;
 	/* True if we hold more than a key-share lock on the lease, and no one else has locked it */
 	bool is_sole_writer;
@@ -198,14 +203,15 @@ xact_to_wait_for(const JobLockHolders *holders)
 /*
  * Like lock_job(), but waits in a way that avoids deadlocks. Returns false if the job has finished.
  *
- * We don't take our first lock while another transaction is modifying the job or its group lease,
- * since each of us might later need the other's lock. We don't wait for assert_lease()'s key-share
- * lock, though, because the handler that holds it may be calling us on a second connection.
+ * If another transaction is modifying the job or its group lease, we wait for it before locking
+ * either row, since each transaction might later need the other's lock. We don't wait for
+ * assert_lease()'s key-share lock, though, because the handler that holds it may be calling us on a
+ * second connection.
  *
- * It follows that a transaction that has extended a group lease is the only writer for its job. It
- * must not wait for a transaction that has replaced or cancelled the job, which might need the
- * lease next. If allow_key_share is true, we settle for a key-share lock in that case, so the
- * caller must not modify the job row.
+ * Consequently, if we have extended the group lease, no one else can be writing step rows for the
+ * job. Another transaction may still have locked the job to replace or cancel it. We must not wait
+ * for that transaction, because it might need the lease next. If allow_key_share is true, we take
+ * only a key-share lock in that case, so the caller must not modify the job row.
  */
 static bool
 wait_and_lock_job(const Lease *lease, int position, LeaseLockMode lock, bool allow_key_share,
@@ -388,8 +394,8 @@ step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines,
 }
 
 /*
- * Reset the crash count of a job that has saved a step. If the step is new, its earlier attempts
- * also stop counting toward max_attempts. The caller must have locked the job row.
+ * Reset a job's crash count after it has saved a step. If the step is new, the job's earlier
+ * attempts also stop counting toward max_attempts. The caller must have locked the job row.
  */
 static void
 reset_failure_counts(const Lease *lease, int position, bool new_step)
@@ -423,7 +429,7 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	return written;
 }
 
-/* Clear the progress of a waiting job whose attempt numbers are about to start over. */
+/* Clear a waiting job's progress before its attempt count is reset. */
 void
 step_clear_progress(QueueInfo *queue, int64 job_id)
 {
@@ -452,7 +458,7 @@ steps_read(QueueInfo *queue, int64 job_id, bool *isnull)
 }
 
 /*
- * Delete a job's step rows, and return the data that "retention" asks to keep (see
+ * Delete a job's step rows. "retention" selects which of their contents to return (see
  * store_steps_extract()). The caller must already have deleted the job row.
  */
 RetainedStepData

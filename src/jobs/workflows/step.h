@@ -11,7 +11,10 @@
 /* Limit on the total size of a job's step results, as a multiple of max_payload_bytes */
 #define STEPS_PAYLOAD_MULTIPLIER 16
 
-/* Hard cap, since all results are delivered in one jsonb value, which must be under 256 MB */
+/*
+ * Absolute limit on the total size of a job's step results. They are all delivered in one jsonb
+ * value, which must be under 256 MB.
+ */
 #define STEPS_MAX_BYTES (128 * 1024 * 1024)
 
 /* Job log size limit: a multiple of max_payload_bytes, capped so that it fits in one jsonb value */
