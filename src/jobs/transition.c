@@ -173,7 +173,10 @@ move_failures(TupleTableSlot *dest, int attnum, int64 job_id, bool may_exist)
 		slot_set(dest, attnum, failures);
 }
 
-/* Return the job's current attempt number, or the next one if no attempt has started. */
+/*
+ * Return the job's current attempt number. If the job isn't running, or this run doesn't count as
+ * an attempt, return the number that its next attempt would have.
+ */
 static int32
 current_attempt_number(const JobAttempt *attempt)
 {

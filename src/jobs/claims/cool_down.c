@@ -7,7 +7,7 @@
  * change, so claims incur no overhead unless their queue has a cool-down. The table has no unique
  * key, so workers never block each other. If cool-downs overlap, the latest end time wins.
  *
- * When a queue-wide cool-down expires, we keep its row, because the queue's rate limits start to
+ * When a queue's last cool-down expires, we keep its row, because the queue's rate limits start to
  * refill from its end time (rate.c). The scheduler deletes expired group cool-downs.
  *
  *-------------------------------------------------------------------------

@@ -5,9 +5,9 @@
  *
  * We lock the lease row and then its job rows, without waiting. We then take a new snapshot to see
  * which jobs are still unfinished; an earlier snapshot could be out of date. If another transaction
- * has locked the lease or any of its jobs, we skip the lease. The exception is a lease with several
- * ungrouped jobs, which must not hold each other up. In that case, we reclaim the unlocked jobs and
- * keep the lease row for the rest.
+ * has locked the lease or any of its jobs, we skip the lease. The exception is a worker's lease
+ * with several ungrouped jobs, which must not hold each other up. In that case, we reclaim the
+ * unlocked jobs and keep the lease row for the rest.
  *
  * Normally the scheduler reclaims leases for all queues (reclaim_leases.c). When it is not running,
  * dequeue reclaims the leases of its own queue.

@@ -4,10 +4,10 @@
  *		Queue concurrency limits, and the earliest time at which the next job may start.
  *
  * The concurrency limit applies to leased jobs. We count them by adding two counters in the queue's
- * shared memory slot. The first counts active jobs, and is updated after commit. The second,
- * num_reserved_jobs, covers uncommitted claims: a transaction adds to it to reserve capacity before
- * looking for jobs. At transaction end, both counters change under one mutex, so their sum is never
- * too low.
+ * shared memory slot. The first counts active jobs, and is updated once a commit is visible. The
+ * second, num_reserved_jobs, covers uncommitted claims: a transaction adds to it to reserve
+ * capacity before looking for jobs. At transaction end, both counters change under one mutex, so
+ * their sum is never too low.
  *
  * We reserve capacity even if the queue has no limit, because a limit could be set before we
  * commit. The reservation is made before taking the snapshot. If our snapshot sees the new limit,

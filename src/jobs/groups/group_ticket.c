@@ -303,7 +303,8 @@ group_ticket_insert(GroupCommitState *state, GroupCommitEntry *group,
 /*
  * Return the time at which the scheduler should retry a group that is blocked by a concurrent
  * commit. That commit could hang, e.g. waiting for a synchronous standby, so the delay grows with
- * the time we have been blocked. "since" is when the blocking began, or 0 if it just began.
+ * the time we have been blocked. "since" is when the blocking began, according to
+ * GetCurrentTimestamp(), or 0 if it just began.
  */
 TimestampTz
 group_ticket_retry_time(TimestampTz since)

@@ -360,7 +360,8 @@ dependency_can_skip_resolve(void)
 /*
  * Return true if this transaction's dependency actions allow it to be prepared. If it finished any
  * jobs, they must have no dependents. If it modified any pending jobs, they must be waiting only
- * for the previous owner of their unique key.
+ * for the previous owner of their unique key. Any other action prevents PREPARE, except for
+ * cancelling members.
  *
  * We take no job locks, since a prepared transaction would keep holding them. A dependent could
  * therefore be added concurrently, but the scheduler will find it when it rechecks all pending jobs

@@ -259,7 +259,7 @@ outcome_save(StoreTable **table, const DependencyAction *action)
 /*
  * Return true if our transaction might commit long after this job finished. That matters because
  * history and outcome retention are measured from the finish time. A deleted job counts only if it
- * was previously dead, since it needs no outcome row otherwise.
+ * was a batch member or may have been dead, since it needs no outcome row otherwise.
  */
 static bool
 becomes_visible_late(const DependencyAction *action, bool prepare, TimestampTz now)

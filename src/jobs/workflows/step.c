@@ -208,10 +208,10 @@ xact_to_wait_for(const JobLockHolders *holders)
  * assert_lease()'s key-share lock, though, because the handler that holds it may be calling us on a
  * second connection.
  *
- * Consequently, if we have extended the group lease, no one else can be writing step rows for the
- * job. Another transaction may still have locked the job to replace or cancel it. We must not wait
- * for that transaction, because it might need the lease next. If allow_key_share is true, we take
- * only a key-share lock in that case, so the caller must not modify the job row.
+ * Consequently, if we have extended the group lease, no one else can be saving steps for the job.
+ * Another transaction may still have locked the job to replace or cancel it. We must not wait for
+ * that transaction, because it might need the lease next. If allow_key_share is true, we take only
+ * a key-share lock in that case, so the caller must not modify the job row.
  */
 static bool
 wait_and_lock_job(const Lease *lease, int position, LeaseLockMode lock, bool allow_key_share,
