@@ -68,7 +68,7 @@ BEGIN
 				'parent',
 				child.queue
 				USING ERRCODE = 'feature_not_supported',
-				HINT = 'To keep queues on one shard, give them a common prefix, as in "orders" and '
+				HINT = 'Use queue names that match up to the first dot, such as "orders" and '
 					'"orders.mail". If the queues span several shards, give the child its '
 					'parent''s group key or no key.';
 		END IF;

@@ -159,8 +159,8 @@ BEGIN
 	THEN
 		RAISE EXCEPTION 'a job cannot depend on jobs on another shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'To keep queues on one shard, give them a common prefix, as in "orders" and '
-				'"orders.mail".';
+			HINT = 'Queues share a shard if their names match up to the first dot, like "orders" '
+				'and "orders.mail".';
 	END IF;
 	RETURN shard;
 END
@@ -254,8 +254,8 @@ BEGIN
 		IF names[i] IS NOT NULL AND jobq_router.place(names[i]) <> jobq_router.place(names[1]) THEN
 			RAISE EXCEPTION '"%" and "%" are stored on different shards', names[1], names[i]
 				USING ERRCODE = 'feature_not_supported',
-				HINT = format('To keep them on one shard, give them a common prefix, as in '
-					'"%s.%s".', split_part(names[1], '.', 1), names[i]);
+				HINT = format('Names that match up to the first dot share a shard. Use a name such '
+					'as "%s.%s".', split_part(names[1], '.', 1), names[i]);
 		END IF;
 	END LOOP;
 END

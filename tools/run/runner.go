@@ -89,8 +89,9 @@ func (r *runner) jobMetadata(job *jobq.Job) []metadataField {
 	if len(headers) > maxHeadersBytes || len(percentEncode(headers)) > 8000 {
 		headers = ""
 		r.warnLargeHeaders.Do(func() {
-			logger{}.Warn(fmt.Sprint(job, " has headers that exceed the 4 kB limit, so they were ",
-				"not passed to the handler. This warning is logged only once"))
+			logger{}.Warn(fmt.Sprint(job, " has headers that exceed the size limit (4 kB, or 8 kB ",
+				"percent-encoded), so they were not passed to the handler. ",
+				"This warning is logged only once"))
 		})
 	}
 	return []metadataField{

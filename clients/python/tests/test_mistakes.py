@@ -19,7 +19,7 @@ from jobq.testing import run_all
 
 
 def test_snooze_rejects_missing_unknown_or_conflicting_arguments():
-    with pytest.raises(TypeError, match="not None"):
+    with pytest.raises(TypeError, match="requires a delay"):
         jobq.Snooze(None, cool_down="queue")
     with pytest.raises(TypeError, match='Did you mean "cool_down"'):
         jobq.Snooze("1 h", cooldown="queue")

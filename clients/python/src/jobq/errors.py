@@ -35,7 +35,7 @@ class Snooze(Exception):
             raise ValueError(f'cool_down must be "queue" or "group", not {cool_down!r}')
         check_options("Snooze", parts, ("delay", "reason", "cool_down", *_TIME_UNITS))
         if delay is None and not parts:
-            raise TypeError("Snooze requires a delay, such as '5 min' or minutes=5, not None")
+            raise TypeError("Snooze requires a delay, such as '5 min' or minutes=5")
         if delay is not None and parts:
             raise TypeError("Snooze takes only one delay: pass '5 min' or minutes=5, but not both")
         self.reason = None if reason is None else str(reason)
