@@ -29,8 +29,10 @@ quiet()
 	"$@" >/var/tmp/package.log 2>&1 || { tail -40 /var/tmp/package.log >&2; die "$*"; }
 }
 
-# The chroot shares the host's network, and the manual's commands use the default port.
-! (: </dev/tcp/127.0.0.1/5432) 2>/dev/null || die 'port 5432 is already in use'
+# The chroot shares the host's network, and PostgreSQL and jobq-web use their default ports.
+for port in 5432 8642; do
+	! (: </dev/tcp/127.0.0.1/$port) 2>/dev/null || die "port $port is already in use"
+done
 
 step 'build'
 quiet apt-get update
