@@ -3,6 +3,7 @@
 import fcntl
 import signal
 import socket
+import threading
 from contextlib import closing
 
 import pytest
@@ -12,7 +13,10 @@ from browser import Browser, until
 
 def pytest_configure():
     # Treat SIGTERM like Ctrl-C, so that the fixtures stop the browser and the application.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # Only the main thread can set a handler, and older versions of pytest-xdist occasionally run a
+    # worker in another thread.
+    if threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def pytest_xdist_auto_num_workers():
