@@ -31,7 +31,7 @@ function qualifyName(job: Job, name: string): string {
 
 export function checkStepArguments(name: string, run: unknown): void {
 	textParam(name, 'the step name');
-	checkFunction(run, `the second argument of step "${name}"`);
+	checkFunction(run, `the second argument of step "${name}"`, 'a function, such as () => work()');
 }
 
 // Calls a step's function, in a context that prefixes nested steps and waits with its name.

@@ -19,15 +19,15 @@ export const isError = (value: unknown): value is Error =>
 export function throwInvalid(value: unknown, option: string, expected: string): never {
 	if (types.isPromise(value)) {
 		const advice = expected.includes('function')
-			? 'wrap the call, as in () => work()'
+			? 'wrap the call in an arrow function'
 			: 'await it first';
 		throw new TypeError(`${option} must be ${expected}, not a Promise: ${advice}`);
 	}
 	throw new TypeError(`${option} must be ${expected}, not ${inspect(value, { depth: 0 })}`);
 }
 
-export function checkFunction(value: unknown, option: string): void {
-	if (typeof value !== 'function') throwInvalid(value, option, 'a function');
+export function checkFunction(value: unknown, option: string, expected = 'a function'): void {
+	if (typeof value !== 'function') throwInvalid(value, option, expected);
 }
 
 export function checkSignal(signal: AbortSignal | undefined): void {

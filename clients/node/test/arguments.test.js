@@ -44,6 +44,7 @@ for (const [call, message] of [
 	[() => inHandler((job) => job.saveCheckpoint('page', 5)), /takes a single value/],
 	[() => inHandler((job) => job.step(handler)), /step name must be a string/],
 	[() => inHandler((job) => job.step('a', Promise.resolve())), /must be a function/],
+	[() => inHandler((job) => job.step('a', 5)), /a function, such as \(\) => work\(\)/],
 	[() => inHandler((job) => job.run('a', 'send', {})), /definition from defineJob/],
 
 	[() => send.enqueue(db, {}, { attempts: 3 }), /Did you mean "maxAttempts"/],
