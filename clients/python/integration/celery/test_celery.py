@@ -21,8 +21,9 @@ from celery import Celery, chain, chord, signals
 from celery.exceptions import TaskRevokedError
 from celery.worker.consumer.mingle import Mingle
 from conftest import LIMIT, as_superuser, kill, sql, until
-from jobq.celery import _bindings
+from jobq.celery import _bindings, _receiver
 from jobq.celery._receiver import Receiver
+from jobq.errors import ServerError
 from kombu.exceptions import ChannelError
 from tasks import app
 
@@ -763,6 +764,29 @@ def test_idle_consumer_stops_polling_but_still_gets_jobs_and_renews_leases():
             "SELECT lease_expires_at > started_at + '2 s' FROM jobq.jobs WHERE queue = 'other'"
         )
         until(lambda: sql(extended) == [(True,)])
+        message.ack()
+
+
+def test_cancelled_heartbeat_is_retried_before_the_lease_expires(monkeypatch):
+    """The cancel request that interrupts a wait can also hit the next statement."""
+    extend_leases = _receiver.extend_leases
+    errors = [ServerError("57014", "canceling statement due to user request")] * 3
+
+    def cancel_first_heartbeats(*arguments):
+        if errors:
+            raise errors.pop()
+        return extend_leases(*arguments)
+
+    monkeypatch.setattr(_receiver, "extend_leases", cancel_first_heartbeats)
+    set_lease("renewed", "4 s")
+    with kombu.Connection(URL) as connection, connection.SimpleQueue("renewed") as queue:
+        queue.put(1)
+        message = queue.get(timeout=LIMIT)
+        renewed_attempt = (
+            "SELECT attempt FROM jobq.jobs"
+            " WHERE queue = 'renewed' AND lease_expires_at > started_at + '5 s'"
+        )
+        assert until(lambda: sql(renewed_attempt)) == [(1,)]
         message.ack()
 
 

@@ -280,8 +280,8 @@ class Receiver:
                 self._run_once()
             except Exception as error:
                 self._idle = False
+                self._next_heartbeat_at = 0  # the failed statement may have been a heartbeat
                 if getattr(error, "sqlstate", "") != "57014":  # ignore cancelled waits
-                    self._next_heartbeat_at = 0
                     time.sleep(self._connection.record_failure(error))
         self._reporter.remove(self._connection)
         self._connection.close()
