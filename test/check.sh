@@ -24,8 +24,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD
 
-PASSED_TEST='^ok |\.\.\.* ok '
+PASSED_TEST='^ok |\.\.\.* ok | PASSED '
 FAILED_TEST='^ *not ok\b| FAILED\b|# +Failed test|^Dubious'
+PYTEST_TRACEBACKS='^=+ (FAILURES|ERRORS) =+$'
 
 table=$(grep '^[a-z]' test/suites.txt)
 declare -A limits scripts arguments
@@ -137,7 +138,9 @@ run_all()
 # Print the first failures in a log with their diagnostics, or the log's tail if none are found.
 failures()
 {
-	if grep -qaE "$FAILED_TEST" "$1"; then
+	if grep -qaE "$PYTEST_TRACEBACKS" "$1"; then
+		grep -aE -m 1 -A 29 "$PYTEST_TRACEBACKS" "$1"
+	elif grep -qaE "$FAILED_TEST" "$1"; then
 		grep -avE "$PASSED_TEST" "$1" | grep -aE -A 15 "$FAILED_TEST" | head -n 30
 	else
 		tail -n 8 "$1"

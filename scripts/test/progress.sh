@@ -36,5 +36,16 @@ check 'progress lines are printed when output is redirected' shows '...   testin
 check 'a progress bar is shown on a terminal' \
 	shows 'testing [##########          ] 50%' script -qec 'bash test/check.sh' /dev/null
 
+# pytest prints its tracebacks at the end, far from the line that marks a test as failed.
+cat >bad.sh <<'END'
+echo 'test_example.py::test_0 FAILED [  1%]'
+seq -f 'test_example.py::test_%g SKIPPED [ 50%%]' 50
+echo '===== FAILURES ====='
+echo 'E   assert 1 == 2'
+exit 1
+END
+bash test/check.sh 2>&1 | sed -n '/^Failures in bad:/,$p' >"$OUTPUT"
+check "the final summary includes pytest's traceback" grep -F 'assert 1 == 2' "$OUTPUT"
+
 echo "$passed passed, $failed failed"
 ((failed == 0))
