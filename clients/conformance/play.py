@@ -45,8 +45,8 @@ def most(events):
 class Play:
     """One run of a scenario, in its own database.
 
-    `programs` holds the commands that start adapters A and B. `way` is the connection mode: direct,
-    pooled or router.
+    `programs` holds the commands that start adapters A and B. `way` is the connection mode: direct
+    or pooled.
     """
 
     def __init__(self, scenario, server, database, programs, way):
@@ -57,7 +57,7 @@ class Play:
         self.environment = {}
         self.adapters = {}
         self.proxies = {}
-        self.database = Database(server, database, way)
+        self.database = Database(server, database)
 
     def run(self):
         """Returns None if the scenario passes, or else the lines of a failure report."""
@@ -194,7 +194,7 @@ class Play:
         if name in self.adapters:
             self.adapters[name].close()
         program = self.programs[min(ord(name[0]) - ord("A"), len(self.programs) - 1)]
-        url = self.server.url(self.database.for_programs, port)
+        url = self.server.url(self.database.name, port)
         self.adapters[name] = Adapter(program, name, url, self.environment)
 
     def do_env(self, rest):
@@ -396,7 +396,7 @@ class Play:
     def do_url(self, rest):
         """url PATTERN TEXT: returns A's connection URL with PATTERN replaced by TEXT"""
         port = self.proxies["A"].port if "A" in self.proxies else self.port
-        return re.sub(*rest.split(), self.server.url(self.database.for_programs, port))
+        return re.sub(*rest.split(), self.server.url(self.database.name, port))
 
     # -- fault injection ---------------------------------------------------
 

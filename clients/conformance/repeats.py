@@ -93,7 +93,7 @@ class Workload:
 
     def __init__(self, server, program):
         self.server, self.program = server, program
-        self.database = Database(server, "repeats", "direct")
+        self.database = Database(server, "repeats")
         self.proxy = SlowProxy(int(server.port))
         self.workers = []  # the last one is the current worker
         self.database.run("CREATE TABLE ledger ()")

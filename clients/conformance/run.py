@@ -8,10 +8,9 @@
     run.py node 'a lost*'       only the scenarios whose names match one of the patterns
     run.py --chaos node         include the slow scenarios
 
-Scenarios run on a direct connection and through PgBouncer, and some also run through a router. Use
---direct, --pooled or --router to select a mode. --list prints the scenario names, and --jobs N sets
-how many run concurrently. You can pass the path to any adapter in place of a library name. The last
-line of output is `N passed, N failed`.
+Scenarios run on a direct connection and through PgBouncer. Use --direct or --pooled to select one
+mode. --list prints the scenario names, and --jobs N sets how many run concurrently. You can pass
+the path to any adapter in place of a library name. The last line of output is `N passed, N failed`.
 """
 
 import argparse
@@ -139,7 +138,6 @@ def main(directory):
     parser.add_argument("words", nargs="*", metavar="LIBRARY|PATTERN")
     parser.add_argument("--direct", action="store_true")
     parser.add_argument("--pooled", action="store_true")
-    parser.add_argument("--router", action="store_true")
     parser.add_argument("--chaos", action="store_true")
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--jobs", type=int, default=8)
@@ -169,16 +167,13 @@ def main(directory):
     if not chosen:
         parser.error("specify at least one library: " + ", ".join(LIBRARIES))
 
-    ways = ["direct", "pooled", "router"]
+    ways = ["direct", "pooled"]
     modes = [mode for mode in ways if getattr(options, mode)] or ways
     if not all([starts(program) for _, programs in chosen for program in programs]):
         print("0 passed, 1 failed")
         return 1
     runner = Runner(private=2)
     try:
-        if "router" in modes and not runner.servers.shared.has_routers:
-            modes.remove("router")
-            print("# skipping the router scenarios because PL/Proxy is not installed")
         runs = list(plan(chosen, played, modes))
         with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
             for done in [pool.submit(runner.run, *run) for run in runs]:

@@ -33,8 +33,6 @@ def read(path):
                 scenarios[-1].steps[-1] = (start, before + " " + text)
             elif text.startswith("only "):
                 scenarios[-1].modes = (text[5:],)
-            elif text == "also router":
-                scenarios[-1].modes += ("router",)
             elif text == "chaos":
                 scenarios[-1].chaos = True
             else:

@@ -1,8 +1,8 @@
 #!/bin/bash
 # Runs a private server behind PgBouncer for run.py until stdin is closed. The first output line is
-# `up`, followed by the server port, the PgBouncer port, their password, the directory containing
-# the built extension, and 1 if PL/Proxy is installed or 0 if not. The script then reads one command
-# per line and responds to each with `done`:
+# `up`, followed by the server port, the PgBouncer port, their password, and the directory
+# containing the built extension. The script then reads one command per line and responds to each
+# with `done`:
 #
 #	stop fast|immediate    start    pooler stop    pooler start    crashes    disk fill|free
 #
@@ -84,21 +84,12 @@ jobq_sql 'ALTER DATABASE scenario ALLOW_CONNECTIONS false' || exit 1
 jobq_sql "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
 	WHERE datname = 'scenario'" >/dev/null
 
-# Create the template for the router databases.
-routers=$(jobq_sql "SELECT count(*) FROM pg_available_extensions WHERE name = 'plproxy'")
-if [ "$routers" = 1 ]; then
-	jobq_sql 'CREATE DATABASE router' || exit 1
-	PGDATABASE=router jobq_sql 'CREATE SCHEMA jobq; CREATE EXTENSION plproxy;
-		CREATE EXTENSION jobq_router SCHEMA jobq' || exit 1
-	jobq_sql 'ALTER DATABASE router ALLOW_CONNECTIONS false' || exit 1
-fi
-
 mkdir "$JOBQ_TMP/pooler"
 printf '"postgres" "%s"\n"app" "%s"\n' "$password" "$password" >"$JOBQ_TMP/pooler/users"
 chmod 600 "$JOBQ_TMP/pooler/users"
 pooler_start
 
-echo "up $port $pooler_port $password $JOBQ_BUILT $routers"
+echo "up $port $pooler_port $password $JOBQ_BUILT"
 while read -r command; do
 	if [ "$command" = crashes ]; then
 		grep -ahE 'was terminated by signal|TRAP:|PANIC:| FATAL @src' \

@@ -26,8 +26,7 @@ class Server:
         answer = self.process.stdout.readline().split()
         if answer[:1] != ["up"]:
             raise SystemExit("the server did not start")
-        self.port, self.pooler_port, self.password, self.built, routers = answer[1:]
-        self.has_routers = routers == "1"
+        self.port, self.pooler_port, self.password, self.built = answer[1:]
         self.stopped = set()
 
     def tell(self, command):
@@ -130,34 +129,16 @@ class Servers:
 class Database:
     """A scenario's database, and the connection that runs its `sql` steps."""
 
-    def __init__(self, server, name, way):
+    def __init__(self, server, name):
         self.server, self.name, self.connection = server, name, None
-        self.for_programs = name  # the database that the adapters connect to
-        self.copy("scenario", name)
+        # Without fsync, copying the files costs less than writing each page to the WAL.
+        self.as_admin("CREATE DATABASE %s TEMPLATE scenario STRATEGY FILE_COPY" % name)
         # jobq.test_clock() requires this setting.
         self.as_admin("ALTER DATABASE %s SET jobq.test = on" % name)
         self.run("SELECT jobq.adopt()")
-        if way == "router":
-            self.make_router()
 
-    def copy(self, template, name):
-        # Without fsync, copying the files costs less than writing each page to the WAL.
-        self.as_admin("CREATE DATABASE %s TEMPLATE %s STRATEGY FILE_COPY" % (name, template))
-
-    def make_router(self):
-        """Creates a router whose only shard is the scenario's database."""
-        self.for_programs = self.name + "_router"
-        self.copy("router", self.for_programs)
-        self.as_admin(
-            """SELECT jobq_router.set_shards(ARRAY[concat('host=',
-			current_setting('unix_socket_directories'), ' port=', current_setting('port'),
-			' dbname=%s')])"""
-            % self.name,
-            self.for_programs,
-        )
-
-    def as_admin(self, statement, database="postgres"):
-        connection = self.server.connect(database)
+    def as_admin(self, statement):
+        connection = self.server.connect("postgres")
         try:
             connection.cursor().execute(statement)
         finally:
@@ -196,5 +177,4 @@ class Database:
 
     def drop(self):
         self.close()
-        for name in {self.for_programs, self.name}:
-            self.as_admin("DROP DATABASE IF EXISTS %s WITH (FORCE)" % name)
+        self.as_admin("DROP DATABASE IF EXISTS %s WITH (FORCE)" % self.name)

@@ -32,8 +32,7 @@ type claimer struct {
 	results   *resultWriter
 	runner    *jobRunner
 
-	conn     *connection
-	isRouter bool // the server is a router; set before the loop starts
+	conn *connection
 
 	// Protected by mu.
 	extensionVerified bool      // the server is known to have jobq
@@ -54,17 +53,14 @@ type claimer struct {
 // unavailable.
 func (c *claimer) connect() error {
 	for {
-		extension := ""
-		err := c.conn.query(5*time.Second, `SELECT extname FROM pg_extension
-			WHERE extname = 'jobq'
-				OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`, nil,
-			func(row [][]byte) { extension = string(row[0]) })
-		c.isRouter = extension == "jobq_router"
+		installed := false
+		err := c.conn.query(5*time.Second, "SELECT 1 FROM pg_extension WHERE extname = 'jobq'", nil,
+			func([][]byte) { installed = true })
 		switch {
-		case err == nil && extension == "":
+		case err == nil && !installed:
 			return errors.New("jobq: the jobq extension is not installed in this database: run " +
 				"CREATE EXTENSION jobq, or check the database URL")
-		case err == errLivenessUnsupported || c.isRouter && c.sessionLiveness:
+		case err == errLivenessUnsupported:
 			return fmt.Errorf("jobq: %w", errLivenessUnsupported)
 		case err == nil || err == errStopped:
 			c.mu.Lock()
@@ -203,8 +199,7 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 func (c *claimer) fetch(r *claimRequest, wait time.Duration, mayExit bool) {
 	var jobs []*Job
 	var err error
-	useIdleWait := c.idle && r.maxWait == noWaitLimit && !c.skipWait &&
-		!c.isRouter && !c.conn.overridesIsolation
+	useIdleWait := c.idle && r.maxWait == noWaitLimit && !c.skipWait && !c.conn.overridesIsolation
 	if useIdleWait {
 		c.wokenByJob, err = c.waitForJob(r, wait)
 		c.idle = !c.wokenByJob && err == nil
@@ -284,15 +279,14 @@ func (c *claimer) onQueuesReplaced() {
 func (c *claimer) interrupt() { c.interruptWhile(func() bool { return c.claiming }) }
 
 // interruptWhile repeatedly cancels the claim in flight until isObsolete returns false. It calls
-// isObsolete with mu held. Claims through a router or pooler are not cancelled, but return on their
-// own within a second. It gives up if the server is unresponsive.
+// isObsolete with mu held. Claims through a pooler are not cancelled, but return on their own
+// within a second. It gives up if the server is unresponsive.
 func (c *claimer) interruptWhile(isObsolete func() bool) {
 	for tries := 0; tries < 100; tries++ {
 		c.mu.Lock()
 		obsolete := isObsolete()
 		c.mu.Unlock()
-		// Never cancel through a router, because a shard may have just committed the claim.
-		if !obsolete || !c.isRouter && !c.conn.interrupt() {
+		if !obsolete || !c.conn.interrupt() {
 			return
 		}
 		waitFor(c.lifecycle.closed, 20*time.Millisecond, nil)

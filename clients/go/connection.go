@@ -51,9 +51,8 @@ const (
 var (
 	errStopped             = errors.New("the worker has stopped")
 	errLivenessUnsupported = errors.New(
-		"session liveness does not work behind a pooler or a router, " +
-			"because the server cannot tell when the worker disconnects: connect directly, or " +
-			"turn off SessionLiveness")
+		"session liveness does not work behind a pooler, because the server cannot tell when " +
+			"the worker disconnects: connect directly, or turn off SessionLiveness")
 )
 
 // reconnectSQLStates matches errors caused by the session or server rather than the statement, such

@@ -3,7 +3,6 @@ package jobq
 import (
 	"errors"
 	"regexp"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -34,8 +33,6 @@ func classifyError(err error) errorClass {
 	var e *pgconn.PgError
 	switch {
 	case !errors.As(err, &e):
-		return classUnavailable
-	case strings.HasPrefix(e.Message, "PL/Proxy"): // a router cannot reach a shard
 		return classUnavailable
 	case e.Code == "55P03":
 		return classLocked

@@ -11,10 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-var errRouterUnsupported = errors.New(
-	"transactional handlers do not work through a router, which cannot " +
-		"commit the job together with the handler's writes: connect directly to the job's shard")
-
 var (
 	errCommitInHandler = Discard("a handler must not commit its transaction: return nil to commit")
 	errTxEnded         = Discard(
@@ -189,14 +185,9 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 					*result = string(text)
 				}
 			}
-			// Skip the call on a router, which would commit the completion immediately, outside
-			// this transaction. A router has no jobq_internal schema.
-			resp, err := job.execute(ctx, db, nil,
-				`SELECT CASE WHEN to_regnamespace('jobq_internal') IS NOT NULL
-				THEN jobq.complete($1, $2, $3::text::jsonb)::text END, NULL`, result)
-			if err == nil && resp.status == "" {
-				err = errRouterUnsupported
-			} else if isTxClosedError(ctx, err) {
+			_, err = job.execute(ctx, db, nil,
+				"SELECT jobq.complete($1, $2, $3::text::jsonb)::text, NULL", result)
+			if isTxClosedError(ctx, err) {
 				err = errTxEnded
 			}
 			return err

@@ -10,9 +10,8 @@ import (
 )
 
 const (
-	defaultQueryLimit      = 100
-	maxQueryLimit          = 1000
-	sqlStateUndefinedTable = "42P01"
+	defaultQueryLimit = 100
+	maxQueryLimit     = 1000
 )
 
 // JobOrder is the sort order of [QueryJobs], by enqueue time and then job ID.
@@ -69,8 +68,8 @@ var jobQuerySQL = `WITH matches AS (
 // QueryJobs returns one page of jobs from several queues, and the total number of matches, for an
 // application's admin page.
 //
-// Its cost grows with the number of jobs in those queues, including their history, and it does not
-// work through a router. [ListJobs] has neither limitation.
+// Its cost grows with the number of jobs in those queues, including their history. To scan a
+// large queue, use [ListJobs].
 //
 // It returns an error if a state or the order is unknown, or the offset or limit is out of range.
 func QueryJobs(ctx context.Context, db DB, query JobQuery) (page JobQueryResult, err error) {
@@ -95,10 +94,6 @@ func QueryJobs(ctx context.Context, db DB, query JobQuery) (page JobQueryResult,
 		textArray(query.Queues), textArray(states), attempted,
 		strconv.Itoa(query.Offset), strconv.Itoa(limit),
 	).Scan(&page.Total, jsonScanner{&page.Jobs})
-	if sqlState(err) == sqlStateUndefinedTable {
-		err = fmt.Errorf("jobq: QueryJobs needs the jobq.jobs view, which this database does not "+
-			"have. It does not work through a router: use ListJobs, or connect to a shard: %w", err)
-	}
 	return page, withHint(err)
 }
 

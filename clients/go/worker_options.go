@@ -91,8 +91,8 @@ func Groups(which GroupSize) WorkerOption {
 }
 
 // SessionLiveness lets other workers take over this worker's groups as soon as its connection
-// closes, without waiting for leases to expire. Behind a pooler or router, running the worker fails
-// with an error. Off by default.
+// closes, without waiting for leases to expire. Behind a pooler, running the worker fails with an
+// error. Off by default.
 func SessionLiveness() WorkerOption { return func(s *workerConfig) { s.sessionLiveness = true } }
 
 // defaultWorkerName returns a name of the form host-pid-random. The random suffix is needed because

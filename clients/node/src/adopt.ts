@@ -7,8 +7,7 @@ import { checkConnection, queryRows, type Connection } from './database';
  * run production's jobs a second time. Call it only in a deliberate restore, once the original
  * database has stopped.
  *
- * Fails with SQLSTATE 42501 unless your role is a superuser or owns the database. It does not work
- * through a router.
+ * Fails with SQLSTATE 42501 unless your role is a superuser or owns the database.
  *
  * @param db - A connection to the copy.
  */

@@ -25,7 +25,6 @@ const SECURITY_HEADERS = {
 
 // Maps the SQLSTATE of a failed route lookup to a hint for the user.
 const SETUP_HINTS: Record<string, string> = {
-	'0A000': 'Connect the dashboard to a shard.',
 	'3F000': 'Run CREATE EXTENSION jobq in this database.',
 	'42883': 'Install or update the jobq extension in this database.',
 	'42501': "Give the application's role access to a queue with jobq.grant_queue().",

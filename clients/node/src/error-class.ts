@@ -20,9 +20,8 @@ export const REJECTED = 'rejected';
 
 export type ErrorClass = typeof UNAVAILABLE | typeof LOCKED | typeof TRANSIENT | typeof REJECTED;
 
-export function classifyError({ disconnected, message, code = '' }: QueryError): ErrorClass {
-	// PL/Proxy's own errors mean that a router cannot reach a shard.
-	if (disconnected || /^PL\/Proxy/.test(message)) return UNAVAILABLE;
+export function classifyError({ disconnected, code = '' }: QueryError): ErrorClass {
+	if (disconnected) return UNAVAILABLE;
 	if (code === '55P03') return LOCKED;
 	if (/^(40|53200|53400|57014)/.test(code)) return TRANSIENT;
 	return /^(53|57|58)/.test(code) ? UNAVAILABLE : REJECTED;

@@ -1,6 +1,6 @@
 // Queries jobs across queues, with an offset and a total, for an application's admin page.
 
-import { arrayLiteral, checkConnection, queryRows, sqlstate, type Connection } from './database';
+import { arrayLiteral, checkConnection, queryRows, type Connection } from './database';
 import {
 	ERROR_KIND_COLUMN,
 	JOB_STATES,
@@ -91,8 +91,8 @@ function queryParams(query: JobQuery): string[] {
 /**
  * Fetches a page of jobs from several queues and counts all matches, for use in an admin page.
  *
- * The cost is proportional to the number of jobs in those queues, including retained finished jobs,
- * and the call does not work through a router. {@link listJobsPage} has neither limitation.
+ * The cost is proportional to the number of jobs in those queues, including retained finished jobs.
+ * To scan a large queue, use {@link listJobsPage}.
  *
  * @param db - The connection, pool or transaction to use.
  * @param query - The queues, filters and page.
@@ -104,18 +104,11 @@ export async function queryJobs(db: Connection, query: JobQuery): Promise<JobQue
 	const order = query.order ?? 'newest';
 	checkChoice(order, 'order', ['newest', 'oldest']);
 	const sql = buildQuery(order === 'newest' ? 'DESC' : 'ASC');
-	let rows: { total: string; job: string | null }[];
-	try {
-		rows = await queryRows(db, sql, queryParams(query));
-	} catch (cause) {
-		if (sqlstate(cause) !== '42P01') throw cause;
-		throw new Error(
-			'queryJobs needs the jobq.jobs view, which this database does not have. It does not ' +
-				'work through a router: use listJobs, or connect to a shard. ' +
-				'If jobq is not installed in this database, run CREATE EXTENSION jobq.',
-			{ cause },
-		);
-	}
+	const rows = await queryRows<{ total: string; job: string | null }>(
+		db,
+		sql,
+		queryParams(query),
+	);
 	const jobs = rows.flatMap(({ job }) => (job === null ? [] : toJobInfo(parse<JobRow>(job))));
 	return { jobs, total: Number(rows[0].total) };
 }

@@ -92,8 +92,8 @@ export interface WorkerOptions {
 	groups?: 'big' | 'small';
 	/**
 	 * Lets other workers take over this worker's groups as soon as its connection closes, without
-	 * waiting for leases to expire. Behind a pooler or router, running the worker fails with an
-	 * error. Off by default.
+	 * waiting for leases to expire. Behind a pooler, running the worker fails with an error. Off
+	 * by default.
 	 */
 	sessionLiveness?: boolean;
 	/** Receives the worker's log messages. By default, they go to standard error. */

@@ -58,9 +58,7 @@ const TICK_INTERVAL_MS = 100;
 const BLOCKED_LOOP_THRESHOLD_MS = 3000;
 const STALL_RECOVERY_MS = 2000;
 
-// On a router, the jobq_router extension provides the jobq functions.
-const FIND_EXTENSION_SQL = `SELECT extname FROM pg_extension
-	WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`;
+const FIND_EXTENSION_SQL = "SELECT 1 FROM pg_extension WHERE extname = 'jobq'";
 
 const defaultWorkerName = () => `${os.hostname()}-${process.pid}-${randomBytes(2).toString('hex')}`;
 
@@ -502,13 +500,12 @@ export class Worker {
 						'jobq, or check the database URL',
 				);
 			}
-			this.#claimer.isRouter = rows[0][0] === 'jobq_router';
-			const { sessionLiveness, behindPooler: pooled } = this.#connections[0];
-			if (sessionLiveness && (pooled || this.#claimer.isRouter)) {
+			const { sessionLiveness, behindPooler } = this.#connections[0];
+			if (sessionLiveness && behindPooler) {
 				throw new Error(
-					`session liveness does not work behind a ${pooled ? 'pooler' : 'router'}, ` +
-						'because the server cannot tell when the worker disconnects: connect ' +
-						'directly, or turn off sessionLiveness',
+					'session liveness does not work behind a pooler, because the server cannot ' +
+						'tell when the worker disconnects: connect directly, or turn off ' +
+						'sessionLiveness',
 				);
 			}
 			this.#extensionVerified = true;

@@ -148,8 +148,7 @@ class ServerError(Exception):
 
     def __init__(self, sqlstate: str, message: str) -> None:
         self.sqlstate = sqlstate
-        # A PL/Proxy error means that a router cannot reach a shard.
-        self.transient = sqlstate.startswith(TRANSIENT_SQLSTATES) or message.startswith("PL/Proxy")
+        self.transient = sqlstate.startswith(TRANSIENT_SQLSTATES)
         super().__init__(message)
 
 

@@ -36,7 +36,6 @@ SECURITY_HEADERS = {
 
 # Hints for a failed route lookup, keyed by SQLSTATE.
 _SETUP_HINTS = {
-    "0A000": "Connect the dashboard to a shard.",
     "3F000": "Run CREATE EXTENSION jobq in this database.",
     "42883": "Install or update the jobq extension in this database.",
     "42501": "Give the application's role access to a queue with jobq.grant_queue().",

@@ -27,10 +27,7 @@ CLAIM_SQL = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_
 # A dry run: claims no jobs, but fails with the same error as a real claim would.
 PROBE_SQL = "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)"
 _WAIT_SQL = "CALL jobq.wait($1, $2, $3, NULL)"
-_FIND_EXTENSION_SQL = (
-    "SELECT extname FROM pg_extension"
-    " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
-)
+_FIND_EXTENSION_SQL = "SELECT 1 FROM pg_extension WHERE extname = 'jobq'"
 
 # A claimed job. The fields are: ID and token (both as text), name, payload, attempt, max_attempts,
 # milliseconds until lease expiry, milliseconds until the deadline, queue, group_key, headers,
@@ -114,7 +111,6 @@ def wait_for_job(
     return rows[0][0] is not None
 
 
-def find_extension(connection: Connection) -> str | None:
-    """Returns the installed extension: "jobq", "jobq_router" (which lacks `wait`), or None."""
-    rows = connection.query(_FIND_EXTENSION_SQL, timeout=5)
-    return rows[0][0] if rows else None
+def has_extension(connection: Connection) -> bool:
+    """Returns whether jobq is installed in the connection's database."""
+    return bool(connection.query(_FIND_EXTENSION_SQL, timeout=5))

@@ -11,7 +11,6 @@ from .._checks import as_list, check_choice
 from .._db import drivers
 from .._db.drivers import QueryPlan
 from .._literals import JobOrder, JobState
-from ..errors import ServerError, sqlstate
 from .calls import sync_or_async
 from .jobs import ERROR_KIND_COLUMN, MAX_PAGE_SIZE, JobInfo, to_job_info
 from .producer import to_sql_param
@@ -59,7 +58,7 @@ def query_jobs(
     """Fetches a page of jobs from several queues, with a total, for your own admin page.
 
     Each call takes time in proportion to the number of jobs in these queues, including retained
-    completed jobs. It does not work through a router. To scan a large queue, use `list_jobs`.
+    completed jobs. To scan a large queue, use `list_jobs`.
 
     Args:
         db: The connection or session to use. With an async connection, await the result.
@@ -76,7 +75,6 @@ def query_jobs(
 
     Raises:
         ValueError: If a state or the order is unknown, or a number is out of range.
-        ServerError: If the connection goes to a router (SQLSTATE 42P01).
     """
     queues = as_list("queues", queues)
     for queue in queues:
@@ -107,15 +105,5 @@ def query_jobs(
 
 
 def _fetch(sql: str, values: list[str]) -> QueryPlan[JobQueryResult]:
-    try:
-        rows = yield drivers.from_dollar_placeholders(sql, values)
-    except Exception as error:
-        if sqlstate(error) != "42P01":
-            raise
-        raise ServerError(
-            "42P01",
-            "query_jobs needs the jobq.jobs view, which this database does not have. It does not"
-            " work through a router: use list_jobs, or connect to a shard."
-            " If jobq is not installed in this database, run CREATE EXTENSION jobq.",
-        ) from error
+    rows = yield drivers.from_dollar_placeholders(sql, values)
     return JobQueryResult([to_job_info(json.loads(job)) for _, job in rows if job], int(rows[0][0]))

@@ -16,8 +16,7 @@ def adopt(db: object) -> Awaitable[None] | None:
     and repeat their emails and payments. Call it from your restore procedure, once the original
     database is out of service.
 
-    It fails with SQLSTATE 42501 unless your role is the database owner or a superuser, and does not
-    work through a router.
+    It fails with SQLSTATE 42501 unless your role is the database owner or a superuser.
 
     Args:
         db: The connection or session to use. With an async connection, await the result.

@@ -114,9 +114,6 @@ class Claimer(threading.Thread):
         self.claiming = False  # a claim or idle wait is in flight
         self.in_idle_wait = False  # the call in flight is an idle wait, so it claims no jobs
         self._closing = False
-        # Routers don't support jobq.wait(). We also never cancel a claim through a router, because
-        # the shard may already have committed it.
-        self._is_router = False
         self._next_heartbeat_at = float("inf")
         self._earliest_expiry = float("inf")  # when the first lease expires
         self._idle = False  # the last claim timed out, and no job has arrived since
@@ -134,7 +131,7 @@ class Claimer(threading.Thread):
     def interrupt(self) -> None:
         """Interrupts any wait for jobs. The cancel request can block, so it runs in a thread."""
         self._slots.capacity_available.set()
-        if self.claiming and not self._is_router:
+        if self.claiming:
             threading.Thread(target=self.connection.cancel, daemon=True).start()
 
     def close(self) -> None:
@@ -164,18 +161,15 @@ class Claimer(threading.Thread):
         self.connection.close()
 
     def _check_extension(self) -> None:
-        extension = dequeue.find_extension(self.connection)
-        if extension is None:
+        if not dequeue.has_extension(self.connection):
             raise FatalClaimError(
                 "the jobq extension is not installed in this database: run CREATE EXTENSION jobq,"
                 " or check the database URL"
             )
-        self._is_router = extension == "jobq_router"
-        if self.connection.session_liveness and (self.connection.behind_pooler or self._is_router):
-            proxy_kind = "pooler" if self.connection.behind_pooler else "router"
+        if self.connection.session_liveness and self.connection.behind_pooler:
             raise FatalClaimError(
-                f"session liveness does not work behind a {proxy_kind}, because the server cannot"
-                " tell when the worker disconnects: connect directly, or turn off session_liveness"
+                "session liveness does not work behind a pooler, because the server cannot tell"
+                " when the worker disconnects: connect directly, or turn off session_liveness"
             )
 
     def _queues_changed(self) -> bool:
@@ -222,15 +216,7 @@ class Claimer(threading.Thread):
         if not self._slots.claimed:
             self._next_heartbeat_at = self._earliest_expiry = float("inf")
         elif now >= self._next_heartbeat_at:
-            try:
-                self._heartbeat(now)
-            except ServerError as error:
-                if not (self._is_router and error.transient):
-                    raise
-                # One shard is unreachable. Keep claiming jobs from the others.
-                log.warning("could not renew leases, retrying in 1 s: %s", error)
-                now = time.monotonic()
-                self._next_heartbeat_at = now + 1
+            self._heartbeat(now)
         self._slots.capacity_available.clear()
         if self._closing:  # clear() may have discarded the wakeup from close()
             return
@@ -255,7 +241,7 @@ class Claimer(threading.Thread):
                 return
             if self._limits.until_empty and not self._slots.claimed:
                 self._claim_or_exit(queues, now)
-            elif self._idle and not self._is_router and not self._has_errors(queues):
+            elif self._idle and not self._has_errors(queues):
                 self._wait_for_job(queues)
             else:
                 self._claim(queues, self._wait_timeout(queues, now), now)

@@ -22,8 +22,7 @@ class ErrorClass(enum.Enum):
 
 
 def classify_error(error: Exception) -> ErrorClass:
-    # PL/Proxy's own errors mean that a router cannot reach a shard.
-    if isinstance(error, ConnectionLost) or str(error).startswith("PL/Proxy"):
+    if isinstance(error, ConnectionLost):
         return ErrorClass.UNAVAILABLE
     state = sqlstate(error) or ""
     if state == "55P03":

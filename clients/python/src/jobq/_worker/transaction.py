@@ -21,18 +21,11 @@ from .._producer.actions import CHECKPOINT_STEP, Action, build_statement
 from .._producer.run import JobRun, PendingResponse
 from ..errors import sqlstate
 
-# A router commits each call immediately, so it cannot take part in the handler's transaction. We
-# recognize a router by its lack of a jobq_internal schema.
-_NOT_ROUTER_SQL = "to_regnamespace('jobq_internal') IS NOT NULL"
 _COMPLETE_SQL = (
-    f"SELECT CASE WHEN {_NOT_ROUTER_SQL} THEN jobq.complete("
-    "CAST({} AS text)::bigint, CAST({} AS text)::bigint, CAST({} AS text)::jsonb)::text END"
+    "SELECT jobq.complete("
+    "CAST({} AS text)::bigint, CAST({} AS text)::bigint, CAST({} AS text)::jsonb)::text"
 )
 _IS_ACTIVE_SQL = "SELECT 1 FROM jobq.job(CAST({} AS text)::bigint) WHERE state = 'active'"
-_ROUTER_UNSUPPORTED_MESSAGE = (
-    "transactional handlers do not work through a router, which cannot commit the job together"
-    " with the handler's writes: connect directly to the job's shard"
-)
 
 
 class AlreadyCompleted(Exception):
@@ -101,17 +94,12 @@ class JobTransaction:
         )
 
     def _call_plan(self, action: Action, values: tuple[str | None, ...]) -> QueryPlan[Rows]:
-        sql, parameters = self._statement(action, values)
-        rows = yield f"SELECT * FROM ({sql}) guarded WHERE (SELECT {_NOT_ROUTER_SQL})", parameters
-        if not rows and action is not Action.QUERY:  # steps and waits always return a row
-            raise RuntimeError(_ROUTER_UNSUPPORTED_MESSAGE)
+        rows = yield self._statement(action, values)
         return [tuple(row) for row in rows]
 
     def _finish_plan(self, result: str | None) -> QueryPlan[Rows]:
         if not self._run.suspended:
             rows = yield _COMPLETE_SQL, [str(self._run.id), self._run.token, result]
-            if rows[0][0] is None:
-                raise RuntimeError(_ROUTER_UNSUPPORTED_MESSAGE)
             if rows[0][0] != "true":
                 raise AlreadyCompleted
         elif (yield _IS_ACTIVE_SQL, [str(self._run.id)]):

@@ -114,8 +114,8 @@ class Worker:
         groups: Restricts the worker to `"big"` groups, whose backlog exceeds the queue's
             `isolate_above` setting, or to all other jobs with `"small"`. By default, it runs both.
         session_liveness: Lets other workers take over this worker's groups as soon as its
-            connection closes, without waiting for leases to expire. Behind a pooler or router,
-            running the worker fails with an error. Off by default.
+            connection closes, without waiting for leases to expire. Behind a pooler, running the
+            worker fails with an error. Off by default.
         until_empty: Stops the worker once no job is ready and its running jobs have finished. Off
             by default.
         max_jobs: Stops the worker after it has claimed and finished this many jobs. Defaults to no

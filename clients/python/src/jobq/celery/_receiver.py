@@ -8,7 +8,6 @@ leases.
 from __future__ import annotations
 
 import collections
-import functools
 import logging
 import random
 import threading
@@ -319,7 +318,7 @@ class Receiver:
             queues, delay = (queues * 2)[self._queue_offset :][:MAX_CLAIM_QUEUES], min(delay, 0.05)
         random.shuffle(queues)
         try:
-            idle = self._idle and delay == CLAIM_WAIT and not self._is_router
+            idle = self._idle and delay == CLAIM_WAIT
             if idle and not dequeue.wait_for_job(
                 self._connection, queues, self._next_renewal_at - now
             ):
@@ -340,10 +339,6 @@ class Receiver:
         if self._connection.connected and not self._queues and not self._claimed:
             self._connection.close()
             self._results.disconnect()
-
-    @functools.cached_property
-    def _is_router(self) -> bool:
-        return dequeue.find_extension(self._connection) == "jobq_router"
 
     def _update_prefetch(self, now: float) -> None:
         """Sets the extra prefetch to the number of messages delivered per PREFETCH_WINDOW.
