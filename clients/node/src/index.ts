@@ -71,6 +71,7 @@ export {
 	type QueueInfo,
 } from './queues';
 export { listSchedules, unschedule, type ScheduleInfo } from './schedules';
+export { shardOf } from './shards';
 export { subscribe, type Event, type EventName, type QueueEvent } from './subscribe';
 export { enqueued, runAll } from './testing';
 export type { Interval, Unchecked } from './types';

@@ -80,6 +80,7 @@ from ._producer.queues import (
 )
 from ._producer.restore import adopt
 from ._producer.schedules import ScheduleInfo, list_schedules, unschedule
+from ._producer.shards import shard_of
 from ._producer.subscribe import Event, Subscription, subscribe
 from ._producer.workers import WorkerInfo, list_workers
 from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
@@ -185,6 +186,7 @@ __all__ = [
     "resume_queue",
     "retry",
     "retry_dead_jobs",
+    "shard_of",
     "signal",
     "subscribe",
     "unblock_group",
