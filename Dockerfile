@@ -14,7 +14,7 @@ RUN apt-get update \
 	&& apt-get install -y --no-install-recommends gcc libc6-dev make "postgresql-server-dev-${PG_MAJOR}"
 COPY Makefile jobq.control /jobq/
 COPY src /jobq/src
-COPY tools/jobq-top tools/jobq-move /jobq/tools/
+COPY tools/jobq-top /jobq/tools/
 COPY tools/web /jobq/tools/web
 RUN make -C /jobq -j"$(nproc)" all \
 	&& make -C /jobq DESTDIR=/out install \

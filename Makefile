@@ -7,8 +7,7 @@
 #	make PRECOMPILE=1    precompile the server headers to speed up a full build
 #	make with_llvm=yes   also build LLVM bitcode; pass this to "make install", too
 #	make format          format the source code
-#	make generate        regenerate doc/reference/sql, test/catalog.txt and
-#	src/router/generated.sql
+#	make generate        regenerate doc/reference/sql and test/catalog.txt
 #	make docs            build the HTML manual in doc/_site
 #	make dist            create a source archive from the last commit
 
@@ -27,10 +26,9 @@ SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue 
 # name of the update script.
 UPDATES = $(wildcard src/sql/updates/*.sql)
 OLDVERSION = $(word 2,$(subst --, ,$(filter src/sql/updates/jobq--%--$(EXTVERSION).sql,$(UPDATES))))
-DATA = $(UPDATES) src/router/jobq_router.control
-ROUTER_PARTS = $(patsubst %,src/router/%.sql,owners routing generated dequeue setup)
-DATA_built = $(EXTENSION)--$(EXTVERSION).sql jobq_router--$(EXTVERSION).sql
-SCRIPTS = tools/jobq-top tools/jobq-move
+DATA = $(UPDATES)
+DATA_built = $(EXTENSION)--$(EXTVERSION).sql
+SCRIPTS = tools/jobq-top
 EXTRA_CLEAN = .build-type src/base/compat.h.gch dashboard_files.inc
 
 REGRESS = $(sort $(basename $(notdir $(wildcard sql/*.sql))))
@@ -109,15 +107,11 @@ dashboard_files.inc: $(addprefix tools/web/,embed.sh read.sql change.sql page ve
 $(EXTENSION)--$(EXTVERSION).sql: $(SQL_PARTS)
 	cat $^ > $@
 
-jobq_router--$(EXTVERSION).sql: $(ROUTER_PARTS)
-	sed 's/@version@/$(EXTVERSION)/g' $^ > $@
-
 format:
 	bash scripts/lint/lint.sh --format
 
 generate:
 	bash scripts/docs/api.sh
-	bash src/router/generate.sh
 
 docs:
 	bash scripts/docs/site.sh

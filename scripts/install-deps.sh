@@ -195,7 +195,6 @@ need_tests()
 	need_module croniter
 	need_module hypothesis
 	need_extension pgtap
-	need_extension plproxy
 	need_extension pgaudit
 	need_library pgextwlist
 	need pgbouncer test -x /usr/sbin/pgbouncer

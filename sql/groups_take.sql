@@ -151,7 +151,7 @@ CALL drain('weights', NULL);
 -- Weights also apply to complete_and_dequeue(), but a more urgent job still goes first.
 SELECT fill(6);
 SELECT jobq.enqueue('weights', '"lead1"', group_key => 'lead') > 0 AS job;
-CREATE PROCEDURE relay(queue text, INOUT jobs text DEFAULT NULL) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE take_turns(queue text, INOUT jobs text DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
 	job record;
 BEGIN
@@ -167,7 +167,7 @@ BEGIN
 	END LOOP;
 END
 $$;
-CALL relay('weights');
+CALL take_turns('weights');
 -- Weights also apply when complete() and dequeue() share a transaction.
 SELECT fill(3);
 SELECT take('weights');

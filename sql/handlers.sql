@@ -80,19 +80,14 @@ CREATE FUNCTION limit_of(job jobq.delivery) RETURNS text LANGUAGE sql AS $$
 	SELECT CASE WHEN (job).lease_expires_at > (job).deadline_at THEN min(t)::text END
 	FROM unnest('{30 s,10 min,1 h,2 h}'::interval[]) t WHERE (job).deadline_at <= clock_timestamp() + t
 $$;
--- The router's relay ignores a job's timeout, which is meant for the destination shard.
-CREATE SCHEMA jobq_router;
-CREATE FUNCTION jobq_router.forward(job jobq.delivery) RETURNS text LANGUAGE sql AS 'SELECT limit_of(job)';
 SELECT FROM (SELECT jobq.create_queue(queue, timeout => of_queue),
 		jobq.set_handler(queue, handler, timeout => of_handler),
 		jobq.enqueue(queue, timeout => of_job)
 	FROM (VALUES ('limit 1', 'limit_of', NULL::interval, NULL::interval, NULL::interval),
 		('limit 2', 'limit_of', NULL, NULL, '1 h'), ('limit 3', 'limit_of', NULL, '2 h', '1 h'),
 		('limit 4', 'limit_of', NULL, '10 min', '1 h'),
-		('limit 5', 'limit_of', '2 h', '10 min', '1 h'),
-		('limit 6', 'jobq_router.forward', '1 ms', '10 min',
-			NULL)) v (queue, handler, of_job, of_handler, of_queue)) calls;
-CALL becomes_true($$SELECT count(*) = 6 FROM jobq.jobs WHERE queue LIKE 'limit%' AND state = 'completed'$$);
+		('limit 5', 'limit_of', '2 h', '10 min', '1 h')) v (queue, handler, of_job, of_handler, of_queue)) calls;
+CALL becomes_true($$SELECT count(*) = 5 FROM jobq.jobs WHERE queue LIKE 'limit%' AND state = 'completed'$$);
 SELECT queue, result FROM jobq.jobs WHERE queue LIKE 'limit%' ORDER BY queue;
 SELECT count(jobq.drop_queue(queue)) FROM jobq.queues WHERE queue LIKE 'limit%';
 

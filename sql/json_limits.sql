@@ -35,7 +35,6 @@ FROM unnest(ARRAY[
 		$$jobq.open_batch('roomy', $1)$$,
 		$$status FROM jobq.enqueue_many('roomy', '[]' || $1)$$,
 		$$status FROM jobq.enqueue_many('roomy', '[1]', headers => '[]' || $1)$$,
-		$$jobq._enqueue_relayed('k', 'roomy', $1, NULL)$$,
 		$$jobq._enqueue_json('roomy', '1', jsonb_build_object('headers', $1))$$,
 		$$jobq.schedule('s', '* * * * *', 'roomy', $1)$$,
 		$$jobq.alter_job(%3$s, $1)$$,

@@ -30,7 +30,7 @@ jobq_install()
 # List the build's input files, relative to the repository root.
 jobq_sources()
 {
-	env -C "$JOBQ_SRC" find -L Makefile jobq.control tools/jobq-{top,move} src \
+	env -C "$JOBQ_SRC" find -L Makefile jobq.control tools/jobq-top src \
 		tools/web -type f \( ! -path 'tools/web/*' -o -regextype egrep \
 		-regex 'tools/web/(embed\.sh|protocol\.h|\w+\.sql|(page|vendor)/.*)' \) \
 		! -name '*.o' ! -name '*.bc' ! -name '*.gch' ! -name '*.md' ! -name '.*' | LC_ALL=C sort

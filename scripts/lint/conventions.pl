@@ -66,7 +66,7 @@ sub all_files
 	my @files;
 	my @dirs = ('.');
 	my $ignored = qr/^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|__pycache__|_site|node_modules
-		|dist|vendor|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+(-rc\d+)?\.sql)$/x;
+		|dist|vendor|results|tmp_check|output_iso|regression\.\w+|jobq--[\d.]+(-rc\d+)?\.sql)$/x;
 	while (my $dir = shift @dirs)
 	{
 		opendir my $dh, $dir or next;
@@ -255,7 +255,6 @@ sub versions
 	my ($version) = slurp('jobq.control') =~ /^default_version\s*=\s*'([^']+)'/m
 	  or die "jobq.control: default_version is missing\n";
 	my %others = (
-		'src/router/jobq_router.control' => qr/^default_version = '([^']+)'/m,
 		'debian/changelog' => qr/\Ajobq \(([^)]+)/,
 		'CHANGELOG.md' => qr/\A# Changelog\s+## (\S+)/,
 		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
@@ -358,7 +357,6 @@ sub columns
 		my $strict = $file =~ m{^src/|^clients/conformance/|^clients/.*\.py$};
 		my $limit = $strict ? 100 : 120;
 		next unless $strict || $file =~ /\.(sql|spec|pl|pm)$/;
-		next if $file eq 'src/router/generated.sql';
 		my $n = 0;
 		for my $line (lines_of($file))
 		{

@@ -3,10 +3,9 @@
  * enqueue_json.c
  *		Converts JSON options to enqueue() arguments; jobq._enqueue() and jobq._enqueue_json().
  *
- * The client libraries, spawn(), schedules, the relay and the outbox all describe a job as a JSON
- * object whose keys are enqueue() argument names. We get the names and types from the catalog, so a
- * new argument automatically works everywhere. Each caller lists only the arguments that it
- * disallows.
+ * The client libraries, spawn(), schedules and the outbox all describe a job as a JSON object whose
+ * keys are enqueue() argument names. We get the names and types from the catalog, so this file
+ * needs no change for a new argument. Each caller lists only the arguments that it disallows.
  *
  * Strings are parsed like SQL literals, using the session's settings. Code that stores an object or
  * sends it to another server must therefore write intervals with IntervalStyle postgres, as pg_dump
@@ -119,7 +118,7 @@ jsonb_value_to_datum(JsonbValue *value, Oid type, const char *name)
 	}
 	if (value->type == jbvBool && type == BOOLOID)
 		return BoolGetDatum(value->val.boolean);
-	/* Don't normalize a number used as a text key: the router picks a shard by its exact text. */
+	/* Don't normalize a number used as a text key, so that 1.0 is the same key as '1.0'. */
 	if (value->type == jbvString)
 		string = pnstrdup(value->val.string.val, value->val.string.len);
 	else if (value->type == jbvNumeric && type == TEXTOID)
@@ -174,15 +173,15 @@ enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object, const char 
  *
  * Errors: 22023 if options is not an object. See also enqueue_json_set_args() and enqueue().
  */
-Datum
-enqueue_with_options(FunctionCallInfo call, Jsonb *options, uint64 disallowed_args)
+static Datum
+enqueue_with_options(FunctionCallInfo call, Jsonb *options)
 {
 	if (options && !JB_ROOT_IS_OBJECT(options))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("options must be a JSON object")));
 	if (options)
 		enqueue_json_set_args(call, &options->root, "options",
-							  disallowed_args | ARG_BIT(ARG_QUEUE) | ARG_BIT(ARG_PAYLOAD));
+							  ARG_BIT(ARG_QUEUE) | ARG_BIT(ARG_PAYLOAD));
 	return enqueue_one(call, "enqueue", false, NULL);
 }
 
@@ -217,7 +216,7 @@ jobq_enqueue_text(PG_FUNCTION_ARGS)
 		call->args[i] = fcinfo->args[i];
 	if (!PG_ARGISNULL(ARG_PAYLOAD))
 		call->args[ARG_PAYLOAD].value = JsonbPGetDatum(parse_jsonb(PG_GETARG_TEXT_PP(ARG_PAYLOAD)));
-	id = enqueue_with_options(call, PG_ARGISNULL(3) ? NULL : parse_jsonb(PG_GETARG_TEXT_PP(3)), 0);
+	id = enqueue_with_options(call, PG_ARGISNULL(3) ? NULL : parse_jsonb(PG_GETARG_TEXT_PP(3)));
 	(void) pg_lltoa(call->isnull ? 0 : DatumGetInt64(id), digits);
 	PG_RETURN_TEXT_P(cstring_to_text(digits));
 }
@@ -233,7 +232,7 @@ jobq_enqueue_json(PG_FUNCTION_ARGS)
 	enqueue_init_fcinfo(call);
 	for (int i = 0; i <= ARG_PAYLOAD; i++)
 		call->args[i] = fcinfo->args[i];
-	id = enqueue_with_options(call, PG_ARGISNULL(2) ? NULL : PG_GETARG_JSONB_P(2), 0);
+	id = enqueue_with_options(call, PG_ARGISNULL(2) ? NULL : PG_GETARG_JSONB_P(2));
 	fcinfo->isnull = call->isnull;
 	return id;
 }

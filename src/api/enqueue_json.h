@@ -11,6 +11,5 @@
 
 extern void enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object,
 								  const char *object_name, uint64 disallowed_args);
-extern Datum enqueue_with_options(FunctionCallInfo call, Jsonb *options, uint64 disallowed_args);
 
 #endif

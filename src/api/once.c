@@ -7,9 +7,6 @@
  * expired one. Other transactions with the same key wait for the winner. If it commits they see its
  * record, and if it rolls back one of them takes over.
  *
- * Keys passed to once() are shared across all roles, whereas a relay's keys are private to its role
- * (see enqueue_relayed.c).
- *
  * The scheduler deletes expired records (see delete_expired_rows.c). We notify it of each new
  * record's expiry time at commit.
  *
@@ -26,7 +23,6 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
-#include "api/once.h"
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/json_size.h"
@@ -42,9 +38,6 @@
 PG_FUNCTION_INFO_V1(jobq_once);
 PG_FUNCTION_INFO_V1(jobq_once_done);
 
-/* Role name under which once() stores its shared keys. No real role can have this name. */
-#define ALL_ROLES ""
-
 /* Records don't belong to a queue, so we use a fixed limit instead of max_payload_bytes. */
 #define MAX_RESULT_BYTES (1024 * 1024)
 
@@ -53,9 +46,9 @@ PG_FUNCTION_INFO_V1(jobq_once_done);
  * updates, because an UPDATE would scan for the row and take predicate locks (see
  * store/store_scan.c).
  */
-#define INSERT_RECORD_SQL                                                      \
-	"INSERT INTO jobq_internal.once_record AS r (key, role, created, expires)" \
-	" VALUES ($1, $2, $3, $4) ON CONFLICT (key, role) DO "
+#define INSERT_RECORD_SQL                                                \
+	"INSERT INTO jobq_internal.once_record AS r (key, created, expires)" \
+	" VALUES ($1, $2, $3) ON CONFLICT (key) DO "
 
 static text *
 get_key_arg(FunctionCallInfo fcinfo)
@@ -65,35 +58,34 @@ get_key_arg(FunctionCallInfo fcinfo)
 }
 
 /*
- * Insert the record, or renew an expired one. "values" holds the key, role, current time and expiry
- * time. If a concurrent transaction is writing the same key, wait for it, and return false if it
- * commits.
+ * Insert the record, or renew an expired one. "values" holds the key, current time and expiry time.
+ * If a concurrent transaction is writing the same key, wait for it, and return false if it commits.
  */
 static bool
 insert_or_renew_record(OnceRecordState found, Datum *values)
 {
 	static SpiStatement insert = {.sql = INSERT_RECORD_SQL "NOTHING",
 								  .expected = SPI_OK_INSERT,
-								  .nargs = 4,
-								  .argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
+								  .nargs = 3,
+								  .argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	static SpiStatement renew = {.sql = INSERT_RECORD_SQL
-								 "UPDATE SET created = $3, expires = $4, done = NULL, result = NULL"
-								 " WHERE r.expires <= $3",
+								 "UPDATE SET created = $2, expires = $3, done = NULL, result = NULL"
+								 " WHERE r.expires <= $2",
 								 .expected = SPI_OK_INSERT,
-								 .nargs = 4,
-								 .argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
+								 .nargs = 3,
+								 .argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 
 	return spi_run_standalone(found == ONCE_NONE ? &insert : &renew, values, NULL) > 0;
 }
 
 /*
- * Try to acquire the role's key for ttl microseconds. If it is already taken, return false and set
- * *result to the value saved by once_store_result(), or NULL if there is none.
+ * Try to acquire the key for ttl microseconds. If it is already taken, return false and set *result
+ * to the value saved by store_result(), or NULL if there is none.
  */
-bool
-once_acquire_key(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **result)
+static bool
+acquire_key(DbSlot *db, const text *key, int64 ttl, Jsonb **result)
 {
-	Datum args[4] = {PointerGetDatum(key), CStringGetTextDatum(role)};
+	Datum args[3] = {PointerGetDatum(key)};
 	OnceRecordState found;
 
 	*result = NULL;
@@ -103,37 +95,36 @@ once_acquire_key(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb
 		TimestampTz now = clock_now();
 
 		CHECK_FOR_INTERRUPTS();
-		args[2] = TimestampTzGetDatum(now);
-		args[3] = TimestampTzGetDatum(timestamp_add(now, ttl));
-		found = store_once_find(key, role, now, result);
+		args[1] = TimestampTzGetDatum(now);
+		args[2] = TimestampTzGetDatum(timestamp_add(now, ttl));
+		found = store_once_find(key, now, result);
 	} while (found != ONCE_LIVE && !insert_or_renew_record(found, args));
 	if (found != ONCE_LIVE)
-		scheduler_request_task(TASK_DELETE_EXPIRED_ONCE_RECORDS, DatumGetTimestampTz(args[3]));
+		scheduler_request_task(TASK_DELETE_EXPIRED_ONCE_RECORDS, DatumGetTimestampTz(args[2]));
 	xact_call_end(false);
 	return found != ONCE_LIVE;
 }
 
 /* Save a key's result, which may be NULL. Raises 42704 if the key is missing or expired. */
-void
-once_store_result(DbSlot *db, const text *key, const char *role, const Jsonb *result)
+static void
+store_result(DbSlot *db, const text *key, const Jsonb *result)
 {
-	static SpiStatement upsert = {
-		.sql = INSERT_RECORD_SQL "UPDATE SET done = $3, result = $5",
-		.expected = SPI_OK_INSERT,
-		.nargs = 5,
-		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, JSONBOID}};
+	static SpiStatement upsert = {.sql = INSERT_RECORD_SQL "UPDATE SET done = $2, result = $4",
+								  .expected = SPI_OK_INSERT,
+								  .nargs = 4,
+								  .argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, JSONBOID}};
 	TimestampTz now = clock_now();
-	Datum args[5] = {PointerGetDatum(key), CStringGetTextDatum(role), TimestampTzGetDatum(now),
-					 TimestampTzGetDatum(now), PointerGetDatum(result)};
+	Datum args[4] = {PointerGetDatum(key), TimestampTzGetDatum(now), TimestampTzGetDatum(now),
+					 PointerGetDatum(result)};
 
 	xact_call_begin(db);
-	if (store_once_find(key, role, now, NULL) != ONCE_LIVE)
+	if (store_once_find(key, now, NULL) != ONCE_LIVE)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("idempotency key \"%s\" does not exist or has expired",
 							   text_to_cstring(key)),
 						errhint("Call jobq.once() with this key first, and store the result before "
 								"its ttl elapses.")));
-	(void) spi_run_standalone(&upsert, args, result ? NULL : "    n");
+	(void) spi_run_standalone(&upsert, args, result ? NULL : "   n");
 	xact_call_end(false);
 }
 
@@ -158,7 +149,7 @@ jobq_once(PG_FUNCTION_ARGS)
 
 	privileges_check_any_queue("once", PRIVILEGE_CONSUME);
 	result_set_init(fcinfo);
-	row[0] = BoolGetDatum(once_acquire_key(db, key, ALL_ROLES, ttl, &result));
+	row[0] = BoolGetDatum(acquire_key(db, key, ttl, &result));
 	row[1] = PointerGetDatum(result);
 	nulls[1] = result == NULL;
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, row, nulls);
@@ -181,6 +172,6 @@ jobq_once_done(PG_FUNCTION_ARGS)
 	privileges_check_any_queue("once_done", PRIVILEGE_CONSUME);
 	if (result)
 		json_enforce_limits(result, MAX_RESULT_BYTES, "result", NULL);
-	once_store_result(db, key, ALL_ROLES, result);
+	store_result(db, key, result);
 	PG_RETURN_VOID();
 }

@@ -21,7 +21,6 @@
 #include "hooks/function_renames.h"
 #include "hooks/owner_grants.h"
 #include "hooks/owner_guard.h"
-#include "hooks/shard_guard.h"
 #include "hooks/subscription_guard.h"
 #include "hooks/table_guard.h"
 #include "hooks/utility.h"
@@ -155,10 +154,6 @@ on_object_access(ObjectAccessType access, Oid catalog, Oid object, int column, v
 	}
 	if (access == OAT_POST_ALTER)
 		function_renames_record(catalog, object);
-	/* ereport_on_violation is false when PostgreSQL is only computing the search path. */
-	if (access == OAT_NAMESPACE_SEARCH &&
-		((ObjectAccessNamespaceSearch *) arg)->ereport_on_violation)
-		shard_guard_check(object);
 }
 
 /* Install the hooks. Called once, from _PG_init(). */

@@ -31,11 +31,11 @@ typedef struct CleanupStatements
 } CleanupStatements;
 
 static CleanupStatements once_record_cleanup = {
-	.purge = {.sql = "WITH over AS MATERIALIZED (SELECT key, role FROM jobq_internal.once_record"
+	.purge = {.sql = "WITH over AS MATERIALIZED (SELECT key FROM jobq_internal.once_record"
 					 " WHERE expires <= $1"
 					 " ORDER BY expires LIMIT $2 FOR UPDATE SKIP LOCKED)"
 					 " DELETE FROM jobq_internal.once_record r USING over"
-					 " WHERE r.key = over.key AND r.role = over.role",
+					 " WHERE r.key = over.key",
 			  .expected = SPI_OK_DELETE,
 			  .nargs = 2,
 			  .argtypes = {TIMESTAMPTZOID, INT4OID}},

@@ -63,8 +63,8 @@ Errors:
 CREATE FUNCTION jobq._enqueue_json(queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_json';
 COMMENT ON FUNCTION jobq._enqueue_json IS
-'Internal: enqueue() for schedules, the outbox and the router. options is an optional JSON object of
-additional enqueue() arguments.';
+'Internal: enqueue() for schedules and the outbox. options is an optional JSON object of additional
+enqueue() arguments.';
 
 CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,

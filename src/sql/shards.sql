@@ -1,6 +1,6 @@
--- Functions for using this database as a shard. Job IDs have the form shard << 45 | number, which
--- is how a router (src/router) locates a job. IDs are allocated in blocks of 256, so a block number
--- has the shard at bit 37.
+-- Shard numbers. Job IDs have the form shard << 45 | number, so an application with several servers
+-- can tell which one holds a job. IDs are allocated in blocks of 256, so a block number has the
+-- shard at bit 37.
 
 CREATE FUNCTION jobq.set_shard(number int) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -44,12 +44,7 @@ COMMENT ON FUNCTION jobq.set_shard IS
 'Assigns this database a shard `number` from 0 to 255, which is encoded in its job IDs from then on.
 Call it once, before creating any job or group. Requires a superuser.
 
+The expression `job_id >> 45` returns a job''s shard number.
+
 Errors: 55000 if the database has had jobs under a different shard number; 22023 if `number` is NULL
 or out of range.';
-
-CREATE FUNCTION jobq._enqueue_relayed(key text, queue text, payload jsonb, options jsonb)
-	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_relayed';
-COMMENT ON FUNCTION jobq._enqueue_relayed IS
-'Internal: enqueues a job relayed from another database. key identifies the source job, and
-repeating the call as the same role within three days returns the same ID. options is as for
-_enqueue_json(), excluding after and batch.';

@@ -9,32 +9,29 @@
 
 #include "access/xact.h"
 #include "catalog/pg_collation.h"
-#include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/timestamp.h"
 
 #include "store/store.h"
 
 /*
- * Look up the once() record for a key and role. If it hasn't expired and result isn't NULL, *result
- * is set to a copy of the saved result, or to NULL if there is none.
+ * Look up the once() record for a key. If it hasn't expired and result isn't NULL, *result is set
+ * to a copy of the saved result, or to NULL if there is none.
  */
 OnceRecordState
-store_once_find(const text *key, const char *role, TimestampTz now, Jsonb **result)
+store_once_find(const text *key, TimestampTz now, Jsonb **result)
 {
 	StoreTable *table = store_open_read(TABLE_ONCE_RECORD);
 	Snapshot snapshot;
-	ScanKeyData keys[2];
+	ScanKeyData scan_key;
 	StoreScan scan;
 	OnceRecordState found = ONCE_NONE;
 
 	CommandCounterIncrement(); /* the same statement may have written the record */
 	snapshot = store_get_snapshot();
-	ScanKeyEntryInitialize(&keys[0], 0, 1, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
+	ScanKeyEntryInitialize(&scan_key, 0, 1, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
 						   F_TEXTEQ, PointerGetDatum(key));
-	ScanKeyEntryInitialize(&keys[1], 0, 2, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
-						   F_TEXTEQ, CStringGetTextDatum(role));
-	store_scan_begin(&scan, table, INDEX_ONCE_RECORD_PKEY, snapshot, keys, 2);
+	store_scan_begin(&scan, table, INDEX_ONCE_RECORD_PKEY, snapshot, &scan_key, 1);
 	if (store_scan_next(&scan))
 		found = DatumGetTimestampTz(slot_value(scan.slot, Anum_once_record_expires)) > now
 					? ONCE_LIVE

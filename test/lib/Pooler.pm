@@ -1,5 +1,4 @@
-# Runs PgBouncer for the TAP tests. For routers, it uses the configuration from
-# doc/operations/sharding.md.
+# Runs PgBouncer for the TAP tests.
 package Pooler;
 
 use strict;
@@ -11,7 +10,7 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-our @EXPORT = qw(need_pgbouncer passwords_needed pooler small_pool stop_poolers);
+our @EXPORT = qw(need_pgbouncer small_pool stop_poolers);
 
 my @running;
 
@@ -22,30 +21,6 @@ sub need_pgbouncer
 	  map { "$_/pgbouncer" } split /:/, $ENV{PATH};
 	need($program, 'pgbouncer');
 	return $program;
-}
-
-# Makes the given servers require a password for the test user, and sets PGPASSFILE for programs
-# started later. All servers get the same SCRAM secret, which PgBouncer needs for pass-through
-# authentication.
-sub passwords_needed
-{
-	my $file = PostgreSQL::Test::Utils::tempdir() . '/passwords';
-	append_to_file($file, "*:*:*:*:secret\n");
-	chmod 0600, $file;
-	my $password = 'secret';
-	for my $node (@_)
-	{
-		$node->safe_psql('postgres',
-			"SELECT format('ALTER ROLE %I PASSWORD %L', current_user, '$password') \\gexec");
-		$password = $node->safe_psql('postgres',
-			'SELECT rolpassword FROM pg_authid WHERE rolname = current_user');
-		my $hba = $node->data_dir . '/pg_hba.conf';
-		unlink $hba;
-		append_to_file($hba, "local all all scram-sha-256\nlocal replication all trust\n");
-		$node->reload;
-	}
-	$ENV{PGPASSFILE} = $file;
-	return;
 }
 
 # Starts PgBouncer with $dir/pgbouncer.ini, and waits for its socket to appear.
@@ -75,36 +50,6 @@ sub small_pool
 	  or die 'could not generate pgbouncer.ini';
 	start($dir, $port);
 	return ($dir, $port);
-}
-
-# Starts PgBouncer in front of the databases p0, p1, ... on the given servers. Returns its
-# configuration file and the connection strings for set_shards().
-sub pooler
-{
-	my @node = @_;
-	my $dir = PostgreSQL::Test::Utils::tempdir_short();
-	my $port = PostgreSQL::Test::Cluster::get_free_port();
-	my ($ini) =
-	  slurp_file('doc/operations/sharding.md') =~ /^ *```ini suite=router\n(.*?)^ *```$/ms;
-	my ($rest) = $ini =~ /dbname=p0(.*)/;
-	my $lines = join '',
-	  map { "p$_ = host=" . $node[$_]->host . ' port=' . $node[$_]->port . " dbname=p$_$rest\n" }
-	  0 .. $#node;
-	$ini =~ s/^ +//mg;
-	$ini =~ s/^p\d+ = .*\n//mg;
-	$ini =~ s/^\[databases\]\n/[databases]\n$lines/m or die 'no sample pgbouncer.ini found';
-	$ini =~ s{^(\w+ = )(?:/\w+)+/postgresql\b}{$1$dir}mg;
-	$ini =~ s{^(auth_file = ).*}{$1$dir/users}m;
-	$ini =~ s{^(listen_port = ).*}{$1$port}m;
-	append_to_file("$dir/pgbouncer.ini", $ini);
-	append_to_file(
-		"$dir/users",
-		$node[0]->safe_psql('postgres',
-			q{SELECT format('"%s" "%s"', rolname, rolpassword) FROM pg_authid WHERE rolpassword <> ''}
-		  )
-		  . "\n");
-	start($dir, $port);
-	return ("$dir/pgbouncer.ini", map { "host=127.0.0.1 port=$port dbname=p$_" } 0 .. $#node);
 }
 
 sub stop_poolers

@@ -2,7 +2,7 @@
 # Run a test/check.sh suite that uses "make installcheck" or prove, against a temporary server. The
 # last line of output is "N passed, N failed".
 #
-#	installcheck.sh regress|isolation|sql-long|pgtap|tap|tap-long|router [FILE...]
+#	installcheck.sh regress|isolation|sql-long|pgtap|tap|tap-long [FILE...]
 #	installcheck.sh packager [MAKE ARGUMENT...]    test a build without debug points, on a server
 #	                                               with default settings
 set -u
@@ -33,7 +33,6 @@ default_files()
 		tap) quick tools/test/{outbox,top}.pl test/t/0[0-7]*.pl ;;
 		sql-long) grep -E '\.(sql|spec)$' test/long.txt ;;
 		tap-long) grep '\.pl$' test/long.txt ;;
-		router) printf '%s\n' tools/test/move.pl test/t/08*.pl ;;
 	esac
 }
 
@@ -81,7 +80,7 @@ case $suite in
 		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'requires pgTAP'; exit 77; }
 		run=(pgtap "${files[@]}")
 		;;
-	tap | tap-long | router)
+	tap | tap-long)
 		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=${files[*]}")
 		;;
 esac

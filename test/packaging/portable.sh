@@ -63,9 +63,5 @@ jobq_sql 'CREATE DATABASE app OWNER app'
 	jobq_sql "SELECT jobq.schedule('tick', 'every 1 second', 'ticks')" >/dev/null
 	expect "SELECT count(*) > 0 FROM jobq.jobs WHERE queue = 'ticks'" t
 )
-expect "SELECT count(*) FROM pg_available_extensions WHERE name = 'jobq_router'" 1
-if [ "$(jobq_sql "SELECT count(*) FROM pg_available_extensions WHERE name = 'plproxy'")" = 1 ]; then
-	jobq_sql 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE'
-fi
 PGDATABASE=app expect 'SELECT * FROM jobq.verify()' ''
 echo "ok: $(jobq_sql 'SELECT version()')"

@@ -126,7 +126,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 	FROM (VALUES ('job',
 			'id created queue_id max_attempts priority timeout expires name group_key unique_key '
 			'payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease '
-			'batch returned crashes free_attempts replaces cost dependent awaited left_token '
+			'batch returned crashes free_attempts cost dependent awaited left_token '
 			'no_handler was_dead'),
 		('dependency', 'job_id on_job ended since queue_id'),
 		('unresolved', 'seq job_id from_job cancels since'),

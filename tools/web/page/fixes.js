@@ -57,7 +57,7 @@ export function skipButton(queue, group_key, style) {
 export const fixCommand = ({ command, needs_decision }) =>
 	command && [
 		needs_decision ? ' If you are sure, run ' : ' To fix this, run ',
-		code(command.replace(/^-- (?!On shard)/, '')),
+		code(command.replace(/^-- /, '')),
 	];
 
 // Returns the button that fixes a problem, if any. `p` is a possibly partial problems() row.

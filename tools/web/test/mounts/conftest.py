@@ -49,15 +49,10 @@ def bare_app(request):
 
 @pytest.fixture(scope="session")
 def setup_errors(bare_app):
-    """The responses to three kinds of misconfigured database, recorded before installing jobq."""
+    """The responses to two kinds of misconfigured database, recorded before installing jobq."""
     responses = {"no_extension": receive(bare_app.send("index.html"))}
     bare_app.sql("CREATE SCHEMA jobq")
     responses["no_grant"] = receive(bare_app.send("api/me", {}))
-    # test/t/080_router.pl checks that a router raises this error.
-    bare_app.sql("""GRANT USAGE ON SCHEMA jobq TO app;
-        CREATE FUNCTION jobq._dashboard() RETURNS TABLE (path text, route text, content bytea)
-        LANGUAGE plpgsql AS 'BEGIN RAISE feature_not_supported; END'""")
-    responses["router"] = receive(bare_app.send("index.html"))
     bare_app.sql("DROP SCHEMA jobq CASCADE")
     return responses
 

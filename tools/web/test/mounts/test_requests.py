@@ -33,7 +33,6 @@ def test_misconfigured_database_is_reported_with_a_remedy(setup_errors):
     assert {response.status for response in setup_errors.values()} == {503}
     assert "CREATE EXTENSION jobq" in setup_errors["no_extension"].text
     assert "grant_queue" in setup_errors["no_grant"].json["hint"]
-    assert "to a shard" in setup_errors["router"].text
 
 
 def test_responses_have_caching_and_security_headers(app):
