@@ -11,8 +11,7 @@ DECLARE
 		FROM jobq_internal.job_block_seq s);
 BEGIN
 	PERFORM jobq.metrics(); -- raises an error if jobq is not usable in this database
-	-- Check ownership up front. ALTER SEQUENCE checks it too, but by then we would have called
-	-- setval(), which cannot be rolled back.
+	-- ALTER SEQUENCE checks ownership too, but its error would name an internal object.
 	IF NOT pg_has_role((SELECT relowner FROM pg_class
 		WHERE oid = 'jobq_internal.job'::regclass), 'USAGE')
 	THEN
@@ -31,7 +30,9 @@ BEGIN
 				USING ERRCODE = 'object_not_in_prerequisite_state',
 				HINT = 'Call jobq.set_shard() before creating any jobs or groups.';
 		END IF;
-		PERFORM setval('jobq_internal.job_block_seq', number::bigint << 37);
+		ALTER SEQUENCE jobq_internal.job_block_seq NO MAXVALUE; -- an earlier call may have set one
+		PERFORM setval('jobq_internal.job_block_seq',
+			greatest(number::bigint << 37, 1), number > 0);
 		UPDATE jobq_internal.origin
 		SET id_floor = (number::bigint << 45) + id_floor % (1::bigint << 45);
 	END IF;
