@@ -189,6 +189,7 @@ need_web_headers()
 need_tests()
 {
 	need_server
+	need ccache command -v ccache
 	need perl command -v prove
 	need libipc-run-perl perl -MIPC::Run -e 1
 	need_module psycopg2

@@ -3,6 +3,7 @@
 #
 # Builds are cached in $JOBQ_CACHE/builds, as one archive for each combination of sources, compiler
 # flags and server. Servers never run from the cache, so it is safe to delete at any time.
+# If ccache is installed, a new build only compiles the files that an edit affects.
 
 # shellcheck source=scripts/lib/postgres.sh
 . "$(dirname "${BASH_SOURCE[0]}")/postgres.sh"
@@ -42,7 +43,7 @@ jobq_get_archive()
 {
 	local conf=$1 compiler cached
 	local -a make=(env -u MAKEFLAGS make --no-print-directory PG_CONFIG="$conf" DESTDIR=installed
-		PRECOMPILE=1 DEBUG= "${@:2}")
+		PRECOMPILE=1 DEBUG=)
 	compiler=$("$conf" --cc)
 	if ! jobq_has_compiler "$conf"; then
 		# Fall back to cc. It may not support the server's CFLAGS, so pass only the essential ones.
@@ -51,6 +52,9 @@ jobq_get_archive()
 		compiler=cc
 		make+=(CC=cc CFLAGS='-O2 -fwrapv -fno-strict-aliasing -idirafter fallback')
 	fi
+	# ccache's depend mode needs -MD, which lists the server's headers as well as ours.
+	! jobq_configure_ccache || make+=(CC="ccache $compiler -MD")
+	make+=("${@:2}")
 
 	cached=$JOBQ_CACHE/builds/$({
 		export LC_ALL=C
@@ -68,6 +72,20 @@ jobq_get_archive()
 	fi
 	jobq_compile "${make[@]}" && tar -C installed -czf build.tar.gz . || return 1
 	jobq_save_archive "$cached" || echo "warning: could not save the build in $JOBQ_CACHE" >&2
+}
+
+# Export ccache's settings. Returns false if ccache is not installed, or has nowhere to write.
+jobq_configure_ccache()
+{
+	export CCACHE_DIR=$JOBQ_CACHE/ccache CCACHE_MAXSIZE=1G
+	# Each build has a new directory, whose name must not be part of the cache key.
+	export CCACHE_NOHASHDIR=1
+	# Depend mode skips the preprocessor, so a cache miss costs no more than a plain compilation.
+	export CCACHE_DEPEND=1
+	# A precompiled header requires the first two. The next two allow files that were created a
+	# moment ago, which is safe because nobody edits our copy. The locale only affects warnings.
+	export CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime,locale
+	command -v ccache >/dev/null && mkdir -p "$CCACHE_DIR" 2>/dev/null && [ -w "$CCACHE_DIR" ]
 }
 
 # jobq_compile MAKE...: run the make command in the current directory, and show any errors.

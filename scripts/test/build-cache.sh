@@ -1,5 +1,5 @@
 #!/bin/bash
-# Tests the build cache of scripts/lib/build.sh, with the real Makefile and one tiny file in place
+# Tests the build cache of scripts/lib/build.sh, with the real Makefile and two tiny files in place
 # of jobq's C code. The last line is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -12,6 +12,8 @@ cd "$JOBQ_SRC" || exit 1
 find src -name '*.c' -delete
 echo '#define WORD "first header"' >src/base/compat.h
 echo 'const char *words = WORD ", first source";' >src/jobq.c
+echo '#define OTHER "first include"' >src/base/other.h
+printf '#include "base/other.h"\nconst char *other = OTHER;\n' >src/base/other.c
 
 # installs built|cached TEXT [MAKE ARGUMENT...]: install jobq, and check that it was built or taken
 # from the cache as expected, and that the installed files contain TEXT.
@@ -23,6 +25,23 @@ installs()
 	! grep -q '^building jobq' "$JOBQ_TMP/output" || how=built
 	echo "jobq was $how"
 	[ $how = "$1" ] && grep -rqF --include='jobq*' "$2" "$root"
+}
+
+# compiles COUNT TEXT: like "installs built TEXT", but also check how many of our two files and the
+# precompiled header had to be compiled.
+compiles()
+{
+	local hits
+	if ! command -v ccache >/dev/null; then
+		echo 'note: skipped: counting compiled files requires ccache'
+		installs built "$2"
+		return
+	fi
+	export CCACHE_DIR=$JOBQ_CACHE/ccache
+	ccache --zero-stats && installs built "$2" || return 1
+	hits=$(ccache --print-stats | awk '$1 == "direct_cache_hit" { print $2 }')
+	echo "$((3 - hits)) files were compiled"
+	[ $((3 - hits)) = "$1" ]
 }
 
 fails_twice()
@@ -53,11 +72,13 @@ check 'the first run builds jobq' installs built 'first header, first source'
 touch src/jobq.c && echo >>src/base/README.md
 check 'the second run uses the cache, even after a documentation change' installs cached source
 sed -i s/first/second/ src/jobq.c
-check 'an edited C file triggers a build' installs built 'second source'
+check 'an edited C file is the only one compiled' compiles 1 'second source'
 sed -i s/first/second/ src/base/compat.h
-check 'an edited header triggers a build' installs built 'second header'
+check 'editing the precompiled header compiles everything' compiles 3 'second header'
+sed -i s/first/second/ src/base/other.h
+check 'editing another header compiles the file that includes it' compiles 1 'second include'
 echo '-- edited SQL' >>src/sql/end.sql
-check 'an edited SQL file triggers a build' installs built 'edited SQL'
+check 'an edited SQL file is installed without compiling' compiles 0 'edited SQL'
 echo '// a new screen' >tools/web/page/new.js
 check 'a new dashboard file triggers a build' installs built source
 check 'a different make argument triggers a build' installs built source DEBUG=1
