@@ -283,6 +283,19 @@ list_missing()
 				need nodejs command -v node
 				need npm command -v npm
 				;;
+			patroni)
+				need patroni command -v patroni
+				need_module etcd
+				need etcd-server command -v etcd
+				need haproxy test -x /usr/sbin/haproxy
+				;&
+			servers)
+				need_server
+				need_go
+				need_module venv ensurepip
+				need npm command -v npm
+				need procps command -v pgrep
+				;;
 			dist)
 				need_server
 				need git command -v git
@@ -337,13 +350,6 @@ list_missing()
 				need libicu-dev test -e /usr/include/unicode/ucol.h
 				need liblz4-dev test -e /usr/include/lz4.h
 				need zlib1g-dev test -e /usr/include/zlib.h
-				;;
-			patroni)
-				need patroni command -v patroni
-				need_module etcd
-				need etcd-server command -v etcd
-				need procps command -v pgrep
-				need haproxy test -x /usr/sbin/haproxy
 				;;
 			arm64)
 				need_build

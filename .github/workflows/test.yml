@@ -65,6 +65,22 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: bash test/cassert.sh
 
+  citus:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    container:
+      image: citusdata/citus:13.2.0 # the postgres image, plus Citus's own packages
+      options: --init
+    steps:
+      - run: apt-get update && apt-get install -y git "postgresql-server-dev-$PG_MAJOR"
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: '1.26'
+          cache: false
+      # A skipped suite passes no tests, so this fails if the image lacks Citus.
+      - run: bash test/check.sh citus
+
   macos:
     runs-on: macos-latest
     timeout-minutes: 20

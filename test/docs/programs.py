@@ -62,13 +62,19 @@ def go(blocks):
         [prelude, *declarations, "func Run() error {", "err := connect()", *body]
         + ["}" * len(blocks), "return err }"]
     )
+    return "\n".join(["package page", *imports, *missing_go_imports(code, imports), code])
+
+
+def missing_go_imports(code, imports):
+    """Returns import statements for the common packages that the code uses without importing."""
     without_comments = re.sub(r"(^|\s)//.*", "", code)
+    missing = []
     for path in GO_IMPORTS:
         name = Path(path.removesuffix("/v5")).name
         used = re.search(rf"(?<![\w.]){name}\.[A-Z]|\.\.\.{name}\.", without_comments)
         if used and f'"{path}"' not in "".join(imports):
-            imports.append(f'import "{path}"')
-    return "\n".join(["package page", *imports, code])
+            missing.append(f'import "{path}"')
+    return missing
 
 
 def go_main(packages):

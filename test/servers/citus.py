@@ -1,0 +1,73 @@
+"""Runs the checks of shards.py on a Citus coordinator and two nodes, and then adds a third node."""
+
+import json
+import os
+import subprocess
+
+import app
+from citus_cluster import PROBLEMS, Cluster, run_on_nodes
+from load import COMPLETED, DATABASES, check, check_progress, run_suite, stop_and_hang
+from servers import TMP
+
+
+def check_backup(node, group):
+    """Dumps a node with the page's command, and restores it into a database without Citus."""
+    database = DATABASES[0]
+    [command] = app.page_code("sh", "citus")
+    env = dict(os.environ, NODE_URL=node.url(database, "postgres"))
+    subprocess.run(command, shell=True, check=True, cwd=TMP, env=env)
+    node.sql("postgres", "CREATE DATABASE restored")
+    url = node.url("restored", "postgres")
+    subprocess.run(["pg_restore", "--single-transaction", "-d", url, TMP / "jobs.dump"], check=True)
+    check(
+        node.value("restored", COMPLETED) == node.value(database, COMPLETED),
+        "a node's dump has its jobs",
+    )
+    shard = node.value("restored", "SELECT jobq.adopt(); SELECT jobq.enqueue('ledger') >> 45")
+    check(shard == group, "a restored database keeps its shard number", shard)
+
+
+def check_problems(cluster):
+    """Leaves a dead job on one node, which the page's query must report."""
+    database, node = DATABASES[0], cluster.nodes[2]
+    node.sql(database, "SELECT jobq.enqueue('ledger', group_key => 'broken')")
+    node.sql(
+        database, "SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('ledger')"
+    )
+    results = run_on_nodes(cluster.coordinator, database, PROBLEMS)
+    ports = [
+        port
+        for port, problems in results.items()
+        if any(problem["key"] == "broken" for problem in json.loads(problems or "[]"))
+    ]
+    check(ports == [node.port], "the coordinator collects the nodes' problems", results)
+
+
+def test(load):
+    app.build("shards", "citus")
+    cluster = Cluster(node_count=2)
+    coordinator, nodes = cluster.coordinator, cluster.nodes
+    print("note:", coordinator.value(DATABASES[0], "SELECT citus_version()"))
+
+    load.start(cluster.urls, cluster.env)
+    stop_and_hang(nodes[1], others=[nodes[2]])
+
+    cluster.add_node()
+    cluster.set_up_nodes()
+    check_progress([nodes[1], nodes[2]], "after a node is added")
+    load.drain(nodes)
+    load.stop()
+    cluster.rebalance()
+    load.start(cluster.urls, cluster.env)
+    check_progress(nodes.values(), "after rebalancing")
+    load.drain(nodes)
+    load.check_effects(nodes, data_servers=[coordinator])
+    load.stop()
+
+    jobs = [coordinator.value(database, "SELECT count(*) FROM jobq.jobs") for database in DATABASES]
+    check(not any(jobs), "the coordinator has no jobs", jobs)
+    check_backup(nodes[3], 3)
+    check_problems(cluster)
+
+
+run_suite(test)

@@ -1,0 +1,83 @@
+"""Sets up a Citus cluster with jobq, as the sharding page describes."""
+
+from app import page_code
+from load import DATABASES, QUEUE_SETTINGS, TABLES
+from servers import SOCKETS, PlainServer
+
+NODE_SETUP, PROBLEMS = page_code("sql", "citus")
+SETTINGS = {
+    "shared_preload_libraries": "citus,jobq",
+    "wal_level": "logical",  # for rebalancing
+    "citus.local_hostname": SOCKETS,
+    "citus.node_conninfo": "sslmode=disable",
+    "citus.enable_statistics_collection": "off",
+}
+
+
+def run_on_nodes(coordinator, database, statements):
+    """Runs calls to run_command_on_workers(), and returns the last one's results by port."""
+    for statement in filter(str.strip, statements.split(";\n")):
+        rows = coordinator.sql(database, statement)
+        if not all(success for _, _, success, _ in rows):
+            raise RuntimeError(f"{statement} failed: {rows}")
+    return {port: result for _, port, _, result in rows}
+
+
+class Cluster:
+    """A coordinator with distributed tables. `nodes` maps group IDs to servers."""
+
+    def __init__(self, node_count):
+        self.coordinator = self.new_server(0)
+        self.nodes = {}
+        for database in DATABASES:
+            self.coordinator.sql(
+                database,
+                "SELECT citus_set_coordinator_host(%s, %s)",
+                self.coordinator.host,
+                self.coordinator.port,
+            )
+        for _ in range(node_count):
+            self.add_node()
+        for database in DATABASES:
+            self.coordinator.sql(database, "CREATE EXTENSION jobq")
+            self.coordinator.sql(database, TABLES)
+            for table in "payments", "ledger":
+                self.coordinator.sql(
+                    database,
+                    "SELECT create_distributed_table(%s, 'account', shard_count => 12)",
+                    table,
+                )
+        self.set_up_nodes()
+
+    @staticmethod
+    def new_server(number):
+        server = PlainServer(number, **SETTINGS)
+        for database in DATABASES:
+            server.sql("postgres", f"CREATE DATABASE {database}")
+            server.sql(database, "CREATE EXTENSION citus")
+        return server
+
+    def add_node(self):
+        group = len(self.nodes) + 1
+        node = self.nodes[group] = self.new_server(group)
+        for database in DATABASES:
+            self.coordinator.sql(database, "SELECT citus_add_node(%s, %s)", node.host, node.port)
+        return node
+
+    def set_up_nodes(self):
+        settings = f"SELECT * FROM run_command_on_workers($${QUEUE_SETTINGS}$$)"
+        for database in DATABASES:
+            run_on_nodes(self.coordinator, database, NODE_SETUP + settings)
+
+    def rebalance(self):
+        for database in DATABASES:
+            self.coordinator.sql(
+                database, "SELECT citus_rebalance_start(shard_transfer_mode => 'block_writes')"
+            )
+            self.coordinator.sql(database, "SELECT citus_rebalance_wait()")
+
+    def urls(self, database):
+        return {group: node.url(database) for group, node in self.nodes.items()}
+
+    def env(self, database):
+        return {"COORDINATOR_URL": self.coordinator.url(database)}
