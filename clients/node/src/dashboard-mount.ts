@@ -2,10 +2,9 @@
 // from the extension, and tools/web/README.md describes the protocol.
 
 import type { DatabaseError } from 'pg';
-import type { DashboardOptions, DashboardUser } from './dashboard';
 import { DashboardPool, withTimeout, type Query } from './dashboard-pool';
 import { errorText } from './error-text';
-import { WorkerLog } from './log';
+import { WorkerLog, type Logger } from './log';
 import { checkOptions } from './option-names';
 import { throwInvalid } from './values';
 
@@ -29,6 +28,43 @@ const SETUP_HINTS: Record<string, string> = {
 	'42883': 'Install or update the jobq extension in this database.',
 	'42501': "Give the application's role access to a queue with jobq.grant_queue().",
 };
+
+/** A person who may use the dashboard. */
+export interface DashboardUser {
+	/** Shown on the page and logged with each change. Must not be empty. */
+	name: string;
+	/**
+	 * `'read'` allows only viewing. `'write'` also allows changes, such as retrying or deleting
+	 * jobs.
+	 */
+	access: 'read' | 'write';
+}
+
+/** Options for {@link dashboard} and {@link dashboardFetch}. */
+export interface DashboardOptions<Req> {
+	/**
+	 * Identifies the user, and is called for every request. Returning anything other than a valid
+	 * user, or throwing, denies the request with status 403.
+	 */
+	authorize: (
+		request: Req,
+	) =>
+		| DashboardUser
+		| false
+		| null
+		| undefined
+		| Promise<DashboardUser | false | null | undefined>;
+	/**
+	 * Hides payloads, headers, results, progress, logs and error messages, and disables searching
+	 * them. Off by default.
+	 */
+	hidePayloads?: boolean;
+	/**
+	 * Receives errors, and an `info` message for each change with the fields `user`, `function` and
+	 * `status`. By default, they go to stderr.
+	 */
+	logger?: Logger;
+}
 
 interface HttpRequest {
 	method: string;

@@ -1,47 +1,9 @@
 // Adapts the dashboard to Node.js and Fetch-style HTTP servers.
 
 import type { IncomingMessage, ServerResponse } from 'http';
-import { HttpError, DashboardMount } from './dashboard-mount';
-import type { Logger } from './log';
+import { HttpError, DashboardMount, type DashboardOptions } from './dashboard-mount';
 import type { Unchecked } from './types';
 import type { Pool } from './worker-options';
-
-/** A person who may use the dashboard. */
-export interface DashboardUser {
-	/** Shown on the page and logged with each change. Must not be empty. */
-	name: string;
-	/**
-	 * `'read'` allows only viewing. `'write'` also allows changes, such as retrying or deleting
-	 * jobs.
-	 */
-	access: 'read' | 'write';
-}
-
-/** Options for {@link dashboard} and {@link dashboardFetch}. */
-export interface DashboardOptions<Req> {
-	/**
-	 * Identifies the user, and is called for every request. Returning anything other than a valid
-	 * user, or throwing, denies the request with status 403.
-	 */
-	authorize: (
-		request: Req,
-	) =>
-		| DashboardUser
-		| false
-		| null
-		| undefined
-		| Promise<DashboardUser | false | null | undefined>;
-	/**
-	 * Hides payloads, headers, results, progress, logs and error messages, and disables searching
-	 * them. Off by default.
-	 */
-	hidePayloads?: boolean;
-	/**
-	 * Receives errors, and an `info` message for each change with the fields `user`, `function` and
-	 * `status`. By default, they go to stderr.
-	 */
-	logger?: Logger;
-}
 
 /** The global `Request` or `Response` type, if your TypeScript configuration declares it. */
 export type FetchType<Name extends 'Request' | 'Response'> =

@@ -8,13 +8,8 @@ export {
 	type MemberState,
 } from './batches';
 export { serveHandler } from './child';
-export {
-	dashboard,
-	dashboardFetch,
-	type DashboardOptions,
-	type DashboardUser,
-	type FetchType,
-} from './dashboard';
+export { dashboard, dashboardFetch, type FetchType } from './dashboard';
+export type { DashboardOptions, DashboardUser } from './dashboard-mount';
 export type { Connection, Database } from './database';
 export { defineJob, signal, type SignalStatus } from './define';
 export type { DefineOptions, Definition, PerformOptions } from './definition';
