@@ -6,13 +6,17 @@ import { Client, type ClientConfig } from 'pg';
 import type { Duplex } from 'stream';
 import { setTimeout, clearTimeout } from 'timers';
 import type { Database } from './database';
-import { describeError } from './error-text';
 import type { QueryError } from './error-class';
+import { describeError } from './hints';
 import { expandHosts } from './hosts';
-import type { WorkerLog } from './log';
 import { executeStatement, type Parameter, type Row, type StatementConfig } from './statement';
 
 type SocketClient = Client & { destroySocket(): void; processID?: number };
+
+// Where a connection reports outages and recoveries.
+interface ConnectionLog {
+	write(level: 'info' | 'warn', message: string): void;
+}
 
 // Extra time after a query times out, to read a response that arrived while the process was paused.
 const TIMEOUT_GRACE_MS = 100;
@@ -89,7 +93,7 @@ export class Connection {
 
 	// database is a URL, a pg client configuration, or a function that returns either. purpose
 	// identifies the connection in log messages.
-	constructor(database: Database, purpose: string, log: WorkerLog) {
+	constructor(database: Database, purpose: string, log: ConnectionLog) {
 		this.#database = database;
 		this.#purpose = purpose;
 		this.#log = log;

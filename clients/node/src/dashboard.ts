@@ -2,8 +2,8 @@
 
 import type { IncomingMessage, ServerResponse } from 'http';
 import { HttpError, DashboardMount, type DashboardOptions } from './dashboard-mount';
+import type { Pool } from './database';
 import type { Unchecked } from './types';
-import type { Pool } from './worker-options';
 
 /** The global `Request` or `Response` type, if your TypeScript configuration declares it. */
 export type FetchType<Name extends 'Request' | 'Response'> =

@@ -1,7 +1,7 @@
 // Runs statements on the application's connection, pool or transaction, whichever driver it uses.
 
 import { addHints } from './hints';
-import type { MaybeObject } from './types';
+import type { MaybeObject, Unchecked } from './types';
 
 /**
  * Your application's connection, pool or transaction.
@@ -26,6 +26,20 @@ export type Connection =
  * `undefined`, the worker uses `PGHOST` and the other PostgreSQL environment variables.
  */
 export type Database = string | object | undefined | (() => string | object | Promise<unknown>);
+
+/**
+ * Runs a callback in a transaction, and commits unless the callback throws. For example,
+ * `(run) => prisma.$transaction(run)` or `(run) => sql.begin(run)`.
+ */
+export type Begin = (run: (tx: Unchecked) => Promise<void>) => Promise<unknown>;
+
+/** The part of a pg pool that transactional handlers use. */
+export interface Pool<Tx> {
+	/** Checks out a client. */
+	connect(): Promise<Tx>;
+	/** The callback form, which lets TypeScript infer the client type. */
+	connect(callback: (error: unknown, client: Tx | undefined, done: unknown) => void): void;
+}
 
 export type SqlValue = string | null;
 

@@ -2,7 +2,6 @@
 
 import { inspect } from 'util';
 import { prependSummary } from './error-summary';
-import { withHints } from './hints';
 import { Discard, RetryIn } from './outcomes';
 import type { MaybeObject } from './types';
 
@@ -99,14 +98,4 @@ export function errorText(error: unknown): string {
 	} catch {
 		return 'the handler threw a value that cannot be converted to a string';
 	}
-}
-
-function errorMessage(thrown: unknown): string {
-	const error = thrown as Partial<AggregateError> | undefined;
-	return error?.message || error?.errors?.map(errorMessage).join('; ') || String(thrown);
-}
-
-// Formats a database or network error for the log, including its detail and hint.
-export function describeError(thrown: unknown): string {
-	return withHints(errorMessage(thrown), thrown);
 }

@@ -1,13 +1,12 @@
 // Selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
 
-import { isConnection } from './database';
+import { isConnection, type Begin, type Pool } from './database';
 import type { DefineOptions, Definition } from './definition';
 import type { Job } from './job';
 import type { JobMiddleware } from './middleware';
 import type { JobRun } from './run';
 import type { MaybeObject } from './types';
 import { throwInvalid } from './values';
-import type { Begin, Pool } from './worker-options';
 
 export type HandlerFunction = (payload: unknown, job: Job, tx?: unknown) => unknown;
 export type BulkFunction = (payloads: unknown[], jobs: Job[]) => unknown;

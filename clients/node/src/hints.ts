@@ -64,3 +64,13 @@ export function addHints(thrown: unknown): void {
 		stack?.replace(message || /$/m, () => extended),
 	);
 }
+
+function errorMessage(thrown: unknown): string {
+	const error = thrown as Partial<AggregateError> | undefined;
+	return error?.message || error?.errors?.map(errorMessage).join('; ') || String(thrown);
+}
+
+// Formats a database or network error for the log, including its detail and hint.
+export function describeError(thrown: unknown): string {
+	return withHints(errorMessage(thrown), thrown);
+}

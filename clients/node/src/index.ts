@@ -10,7 +10,7 @@ export {
 export { serveHandler } from './child';
 export { dashboard, dashboardFetch, type FetchType } from './dashboard';
 export type { DashboardOptions, DashboardUser } from './dashboard-mount';
-export type { Connection, Database } from './database';
+export type { Begin, Connection, Database, Pool } from './database';
 export { defineJob, signal, type SignalStatus } from './define';
 export type { DefineOptions, Definition, PerformOptions } from './definition';
 export type {
@@ -71,7 +71,7 @@ export { subscribe, type Event, type EventName, type QueueEvent } from './subscr
 export { enqueued, runAll } from './testing';
 export type { Interval, Unchecked } from './types';
 export { Worker } from './worker';
-export type { Begin, Pool, WorkerOptions } from './worker-options';
+export type { WorkerOptions } from './worker-options';
 
 /**
  * Lets `import jobq from 'jobq'` work in TypeScript and bundlers, as it does in Node.js itself.

@@ -9,6 +9,7 @@ import {
 	type Connection,
 	type Database,
 	type SqlValue,
+	type Begin,
 } from './database';
 import type { Definition } from './definition';
 import { checkDefinition } from './handlers';
@@ -21,7 +22,6 @@ import { requireHandler } from './perform';
 import type { Interval } from './types';
 import { intervalParam, throwInvalid } from './values';
 import { Worker, MAX_CLAIM_WAIT, START_TIMEOUT_FRACTION, type InternalOptions } from './worker';
-import type { Begin } from './worker-options';
 
 const RUN_ALL_TIMEOUT_MS = 60000;
 

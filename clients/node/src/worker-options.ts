@@ -4,22 +4,7 @@ import { isConnection, type Database } from './database';
 import type { Logger } from './log';
 import type { JobMiddleware } from './middleware';
 import { checkOptions } from './option-names';
-import type { Unchecked } from './types';
 import { booleanParam, checkChoice, integerParam, throwInvalid, textParam } from './values';
-
-/**
- * Runs a callback in a transaction, and commits unless the callback throws. For example,
- * `(run) => prisma.$transaction(run)` or `(run) => sql.begin(run)`.
- */
-export type Begin = (run: (tx: Unchecked) => Promise<void>) => Promise<unknown>;
-
-/** The part of a pg pool that transactional handlers use. */
-export interface Pool<Tx> {
-	/** Checks out a client. */
-	connect(): Promise<Tx>;
-	/** The callback form, which lets TypeScript infer the client type. */
-	connect(callback: (error: unknown, client: Tx | undefined, done: unknown) => void): void;
-}
 
 /** Options for a {@link Worker}. */
 export interface WorkerOptions {

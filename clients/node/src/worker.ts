@@ -9,7 +9,7 @@ import { toSingleHandler } from './chunk';
 import { Claimer } from './claims';
 import { Connection } from './connection';
 import { inBaseContext } from './context';
-import type { Database } from './database';
+import type { Database, Begin, Pool } from './database';
 import type { Definition } from './definition';
 import type { QueryError } from './error-class';
 import {
@@ -37,7 +37,7 @@ import { installSignalHandlers } from './signals';
 import { QueueSlots, describeQueues, parseQueueLimits } from './slots';
 import type { Awaitable, Unchecked } from './types';
 import { checkFunction, throwInvalid } from './values';
-import { checkWorkerArguments, type Begin, type Pool, type WorkerOptions } from './worker-options';
+import { checkWorkerArguments, type WorkerOptions } from './worker-options';
 
 // Internal option for runAll(): limits how long a claim blocks, so that the worker stops sooner.
 export const MAX_CLAIM_WAIT = Symbol('maxClaimWait');
