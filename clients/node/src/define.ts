@@ -3,7 +3,8 @@
 import { checkBackoff } from './backoff';
 import { SERIALIZE_CHILDREN, type ChildDefinition } from './children';
 import { checkConnection, queryRows, type Connection, type SqlValue } from './database';
-import type { DefineOptions, Definition, PerformOptions } from './definition';
+import type { DefineOptions } from './define-options';
+import type { Definition, PerformOptions } from './definition';
 import type { ChildOptions, ScheduleOptions } from './enqueue-options';
 import type { InternalDefinition } from './handlers';
 import * as json from './json';

@@ -1,7 +1,8 @@
 // Selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
 
 import { isConnection, type Begin, type Pool } from './database';
-import type { DefineOptions, Definition } from './definition';
+import type { DefineOptions } from './define-options';
+import type { Definition } from './definition';
 import type { Job } from './job';
 import type { JobMiddleware } from './middleware';
 import type { JobRun } from './run';

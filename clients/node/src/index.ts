@@ -12,7 +12,8 @@ export { dashboard, dashboardFetch, type FetchType } from './dashboard';
 export type { DashboardOptions, DashboardUser } from './dashboard-mount';
 export type { Begin, Connection, Database, Pool } from './database';
 export { defineJob, signal, type SignalStatus } from './define';
-export type { DefineOptions, Definition, PerformOptions } from './definition';
+export type { DefineOptions } from './define-options';
+export type { Definition, PerformOptions } from './definition';
 export type {
 	ChildOptions,
 	EnqueueManyOptions,
