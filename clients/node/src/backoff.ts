@@ -5,7 +5,7 @@ import type { Registration } from './handlers';
 import type { WorkerLog } from './log';
 import { Discard, RetryIn, throwIfOutcome } from './outcomes';
 import type { JobRun } from './run';
-import { intervalParam, throwInvalid } from './values';
+import { intervalParam } from './values';
 
 interface RetryPlan {
 	retry: boolean;
@@ -14,18 +14,6 @@ interface RetryPlan {
 
 const NO_RETRY: RetryPlan = { retry: false, retryIn: null };
 const QUEUE_BACKOFF: RetryPlan = { retry: true, retryIn: null };
-
-// Throws a TypeError if the backoff option is set to anything but a synchronous function.
-export function checkBackoff(backoff: unknown, name: string): void {
-	if (backoff == null) return;
-	if (typeof backoff !== 'function' || types.isAsyncFunction(backoff)) {
-		throwInvalid(
-			backoff,
-			`the backoff option of job "${name}"`,
-			'a synchronous function (attempt, error) => delay',
-		);
-	}
-}
 
 // Decides how a failed job is retried. Never throws. The server validates the delay.
 export function planRetry(

@@ -1,6 +1,6 @@
 // Job definitions, and the calls that enqueue jobs in the application's transaction.
 
-import { checkBackoff } from './backoff';
+import { types } from 'util';
 import { SERIALIZE_CHILDREN, type ChildDefinition } from './children';
 import { checkConnection, queryRows, type Connection, type SqlValue } from './database';
 import type { DefineOptions } from './define-options';
@@ -51,6 +51,18 @@ const DEFINE_OPTIONS = [
 const ENQUEUE_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
 const SCHEDULE_ARGUMENTS =
 	'queue => $1::text, payload => $2::text::jsonb, job_name => $3::text, cron => $4::text';
+
+// Throws a TypeError if the backoff option is set to anything but a synchronous function.
+function checkBackoff(backoff: unknown, name: string): void {
+	if (backoff == null) return;
+	if (typeof backoff !== 'function' || types.isAsyncFunction(backoff)) {
+		throwInvalid(
+			backoff,
+			`the backoff option of job "${name}"`,
+			'a synchronous function (attempt, error) => delay',
+		);
+	}
+}
 
 // Returns the payloads' JSON texts, or throws if PostgreSQL cannot store one of them.
 function checkPayloadsStorable(texts: string[]): string[] {

@@ -1,7 +1,6 @@
 // Sends the worker's structured log messages to the application's logger.
 
 import { errorText } from './error-text';
-import type { JobRun } from './run';
 
 /**
  * Receives the worker's log messages. A pino or winston logger works directly. Messages about a job
@@ -14,6 +13,15 @@ export type Logger = Record<
 
 export type LogLevel = 'info' | 'warn' | 'error';
 export type LogFields = Record<string, unknown>;
+
+// What identifies a job in a log message.
+interface LoggedJob {
+	id: string;
+	name: string;
+	queueName: string;
+	attempt: number;
+	toString(): string;
+}
 
 type WinstonLogger = Record<LogLevel, (entry: object) => unknown>;
 
@@ -62,8 +70,12 @@ export class WorkerLog {
 	}
 
 	// Logs a message about a job, prefixed with "job <id> (<name>)".
-	job(level: LogLevel, run: JobRun, message: string, extra?: LogFields): void {
+	job(level: LogLevel, run: LoggedJob, message: string, extra?: LogFields): void {
 		const fields = { job_id: run.id, job_name: run.name, queue: run.queueName };
-		this.write(level, `${run} ${message}`, { ...fields, attempt: run.attempt, ...extra });
+		this.write(level, `${run.toString()} ${message}`, {
+			...fields,
+			attempt: run.attempt,
+			...extra,
+		});
 	}
 }

@@ -1,9 +1,8 @@
 // Runs application middleware around handlers and enqueue calls. The first middleware in a list is
 // the outermost.
 
-import type { Job } from './job';
+import type { Job, AbortReason } from './job';
 import { Snooze, LeaseEnded, throwIfOutcome } from './outcomes';
-import type { JobRun } from './run';
 import type { Awaitable, Unchecked } from './types';
 import { throwInvalid } from './values';
 
@@ -99,10 +98,9 @@ export async function runMiddleware<Argument, Result>(
 
 // Runs a handler inside its middleware. Snoozing, suspension, cancellation and shutdown are not
 // reported to the middleware as failures.
-/** @internal */
 export function runJobMiddleware(
 	chain: JobMiddleware[],
-	run: JobRun,
+	run: { readonly abortReason: AbortReason | null },
 	job: Job,
 	work: () => unknown,
 	hasTx = false,

@@ -6,6 +6,7 @@ import type { Snooze } from './outcomes';
 import type { JobRun } from './run';
 import type { Parameter, Row } from './statement';
 import type { Resolvers } from './types';
+import type { SuspendArguments } from './waits';
 
 // The data that each action needs. JSON values and intervals are already text.
 export interface ActionData {
@@ -14,7 +15,7 @@ export interface ActionData {
 	step: { name: string; value: string };
 	checkpoint: { value: string };
 	complete: { result: SqlValue };
-	suspend: { name: string; timeout: SqlValue; runAt: SqlValue; anyOf: SqlValue };
+	suspend: SuspendArguments;
 	await: { name: string; jobs: string; queue: string };
 	createQueue: { queue: string };
 	fail: { error: string; retryIn: SqlValue; retry: boolean };

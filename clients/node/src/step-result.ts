@@ -3,7 +3,11 @@
 
 import { sqlstate } from './database';
 import * as json from './json';
-import type { JobRun } from './run';
+
+// The part of a job's state that remembers a result that could not be stored.
+interface StepState {
+	stepError: Error | null;
+}
 
 // Errors that a retry cannot fix: invalid data, an exceeded PostgreSQL limit, too many steps, or an
 // oversized result.
@@ -26,14 +30,14 @@ export function unserializableValue(error: unknown): object {
 }
 
 // Saves the error in run.stepError, so that the job fails even if the handler catches the error.
-function recordStepError(run: Pick<JobRun, 'stepError'>, name: string, cause: unknown): Error {
+function recordStepError(run: StepState, name: string, cause: unknown): Error {
 	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
 	return (run.stepError ??= new Error(`${text}: ${(cause as Error)?.message}`, { cause }));
 }
 
 // Calls store() with the result's JSON text. Returns the result as later attempts will see it.
 export async function storeStep(
-	run: Pick<JobRun, 'stepError'>,
+	run: StepState,
 	name: string,
 	result: unknown,
 	store: (text: string) => unknown,

@@ -1,8 +1,8 @@
 // Enforces the rules for suspending a job, in workers, child processes and perform().
 
 import { setImmediate as nextTurn } from 'timers/promises';
+import type { SqlValue } from './database';
 import type { Job } from './job';
-import type { ActionData } from './operations';
 import { checkOptions } from './option-names';
 import { withNextWaitName } from './step-names';
 import type { Awaitable, Interval } from './types';
@@ -16,6 +16,14 @@ export interface SuspendOptions {
 
 // Internally, every wait lists its signal names.
 export type WaitOptions = SuspendOptions & { anyOf: readonly string[] };
+
+// The arguments of jobq.suspend(), as text.
+export interface SuspendArguments {
+	name: string;
+	timeout: SqlValue;
+	runAt: SqlValue;
+	anyOf: SqlValue;
+}
 
 export interface Signal {
 	name: string;
@@ -34,11 +42,8 @@ export function signalName(name: unknown): string {
 	return textParam(name, 'the signal name');
 }
 
-// Returns the columns of a suspend operation.
-export function suspendArguments(
-	name: string,
-	options: SuspendOptions = {},
-): ActionData['suspend'] {
+// Validates the arguments of job.suspend(), and converts them to text.
+export function suspendArguments(name: string, options: SuspendOptions = {}): SuspendArguments {
 	checkOptions(options, ['timeout', 'runAt', 'anyOf']);
 	const { timeout = null, runAt = null, anyOf = null } = options;
 	return {

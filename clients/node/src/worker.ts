@@ -12,10 +12,10 @@ import { inBaseContext } from './context';
 import type { Database, Begin, Pool } from './database';
 import type { Definition } from './definition';
 import type { QueryError } from './error-class';
+import { HandlerRegistry } from './handler-registry';
 import {
 	checkDefinition,
 	checkTransactionSource,
-	HandlerRegistry,
 	type BulkFunction,
 	type Handler,
 	type HandlerFunction,
