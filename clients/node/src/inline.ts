@@ -21,6 +21,7 @@ import { Snooze, Discard, RetryIn, LeaseEnded, validateOutcome } from './outcome
 import { requireHandler } from './perform';
 import { JobRun } from './run';
 import type { Interval } from './types';
+import { takeLog } from './updates';
 import { intervalParam } from './values';
 import { WorkerJob, type JobWriter } from './worker-job';
 
@@ -63,7 +64,7 @@ class InlineRunner implements JobWriter {
 	}
 
 	async #writeUpdates(run: JobRun): Promise<void> {
-		for (const update of run.updates?.takeLog() ?? []) await this.call(update);
+		for (const update of takeLog(run)) await this.call(update);
 	}
 
 	onUpdateBuffered() {}

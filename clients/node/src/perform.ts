@@ -9,13 +9,13 @@ import type { Handler, InternalDefinition } from './handlers';
 import type { Job } from './job';
 import * as json from './json';
 import type { Jsonified } from './jsonified';
-import { serializeLogLine, checkCost } from './updates';
 import { checkOptions } from './option-names';
 import { encodeJobOptions } from './options';
 import type { Child } from './outcomes';
 import { checkStepArguments, runStep, withUniqueStepName } from './step-names';
 import { storeStep } from './step-result';
 import type { Unchecked } from './types';
+import { serializeLogLine, checkCost } from './update-buffer';
 import { throwInvalid } from './values';
 import { withExclusiveWait, suspend, type Signal, type SuspendOptions } from './waits';
 

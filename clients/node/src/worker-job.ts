@@ -7,7 +7,7 @@ import type { ChildOptions } from './enqueue-options';
 import * as json from './json';
 import type { Jsonified } from './jsonified';
 import { MAX_MEMORY } from './limits';
-import { UpdateBuffer, serializeLogLine, checkCost } from './updates';
+import { UpdateBuffer, serializeLogLine, checkCost } from './update-buffer';
 import type { Operation, OperationResponse } from './operations';
 import { LeaseEnded, type Child } from './outcomes';
 import type { JobRun } from './run';
@@ -108,7 +108,7 @@ export class WorkerJob implements ParentJob {
 	#bufferUpdate(change: (updates: UpdateBuffer) => void): void {
 		const run = this.#run;
 		if (run.leaseGone || run.finished) return;
-		change((run.updates ??= new UpdateBuffer(run)));
+		change((run.updates ??= new UpdateBuffer()));
 		this.#writer.onUpdateBuffered(run);
 	}
 
