@@ -9,11 +9,18 @@ import { resolveResult } from './resolve-result';
 import type { BulkFunction, BulkHandler, HandlerFunction, Registration } from './handlers';
 import type { Job } from './job';
 import { LeaseEnded } from './outcomes';
-import type { JobRun } from './run';
 import type { MaybeObject } from './types';
 import { isError } from './values';
 
-type FindDefinition = (run: JobRun) => Registration | undefined;
+// What a chunk needs to know about a claimed job. JobRun implements it.
+export interface ChunkMember {
+	readonly attempt: number;
+	readonly maxAttempts: number;
+	readonly nextInGroup: this | null;
+	chunk: object | null;
+}
+
+type FindDefinition<Run> = (run: Run) => Registration | undefined;
 
 // A job that is waiting in join().
 interface JoinedJob {
@@ -24,7 +31,7 @@ interface JoinedJob {
 
 // One bad payload can fail its whole chunk. Run a retried job by itself on its third and final
 // attempts, so that a poison job can't keep delaying the others or exhaust their attempts.
-const mustRunAlone = (run: JobRun) =>
+const mustRunAlone = (run: ChunkMember) =>
 	run.attempt === 3 || (run.attempt > 1 && run.attempt >= run.maxAttempts);
 
 // Picks one job's outcome from a bulk handler's return value, and throws it if it is an error.
@@ -47,19 +54,19 @@ export function toSingleHandler(bulkHandler: BulkFunction): HandlerFunction {
 }
 
 // The jobs for one call to a bulk handler. Together, they occupy a single slot.
-export class JobChunk {
-	leases: JobRun[][] = []; // jobs grouped by lease; only a group lease has more than one job
-	outcomes = new Map<JobRun, [failed: boolean, value: unknown]>(); // outcomes collected so far
+export class JobChunk<Run extends ChunkMember> {
+	leases: Run[][] = []; // jobs grouped by lease; only a group lease has more than one job
+	outcomes = new Map<Run, [failed: boolean, value: unknown]>(); // outcomes collected so far
 	timer?: NodeJS.Timeout; // fires when we should stop waiting for more jobs
 	size = 0;
 	capacity: number;
 	readonly handler: BulkHandler;
 	#definition: Registration;
-	#pendingRuns = new Set<JobRun>(); // jobs that have not yet joined or failed
-	#joined = new Map<JobRun, JoinedJob>();
+	#pendingRuns = new Set<Run>(); // jobs that have not yet joined or failed
+	#joined = new Map<Run, JoinedJob>();
 	#context = new AsyncResource('jobq'); // the worker's async context
 
-	constructor(definition: Registration, first: JobRun, findDefinition: FindDefinition) {
+	constructor(definition: Registration, first: Run, findDefinition: FindDefinition<Run>) {
 		this.#definition = definition;
 		this.handler = definition.handler.bulk!;
 		this.capacity = mustRunAlone(first) ? 1 : this.handler.size;
@@ -70,12 +77,12 @@ export class JobChunk {
 		return this.leases.flat();
 	}
 
-	accepts(run: JobRun, findDefinition: FindDefinition): boolean {
+	accepts(run: Run, findDefinition: FindDefinition<Run>): boolean {
 		return this.capacity > 0 && !mustRunAlone(run) && findDefinition(run) === this.#definition;
 	}
 
 	// Adds a job, plus as many of the following jobs in its group lease as the chunk accepts.
-	add(first: JobRun, findDefinition: FindDefinition): void {
+	add(first: Run, findDefinition: FindDefinition<Run>): void {
 		const lease = [first];
 		this.capacity--;
 		for (
@@ -91,8 +98,8 @@ export class JobChunk {
 
 	// Finalizes the chunk, truncating each lease at the first job that mayStart() rejects. Returns
 	// the first job of every lease that was dropped entirely.
-	close(mayStart: (run: JobRun) => boolean): JobRun[] {
-		const truncate = (lease: JobRun[], n: number) => (n < 0 ? lease : lease.slice(0, n));
+	close(mayStart: (run: Run) => boolean): Run[] {
+		const truncate = (lease: Run[], n: number) => (n < 0 ? lease : lease.slice(0, n));
 		const heads = this.leases.map(([first]) => first);
 		this.leases = this.leases
 			.map((lease) => truncate(lease, lease.map(mayStart).indexOf(false)))
@@ -103,7 +110,7 @@ export class JobChunk {
 		return heads.filter((run) => !run.chunk);
 	}
 
-	join(run: JobRun, payload: unknown, job: Job): Promise<unknown> {
+	join(run: Run, payload: unknown, job: Job): Promise<unknown> {
 		return new Promise((resolve) => {
 			this.#joined.set(run, { payload, job, resolve });
 			this.markArrived(run);
@@ -112,7 +119,7 @@ export class JobChunk {
 
 	// Records that a job has reached join() or has failed on the way. Calls the bulk handler once
 	// all jobs are accounted for.
-	markArrived(run: JobRun): void {
+	markArrived(run: Run): void {
 		if (!this.#pendingRuns.delete(run) || this.#pendingRuns.size > 0) return;
 		const joined: JoinedJob[] = [];
 		for (const lease of this.leases) {

@@ -32,6 +32,7 @@ import { Stuck, type Outcome } from './outcomes';
 import { warnAboutSmallPools, type PoolUsage } from './pools';
 import { WorkerReporter } from './report';
 import { ResultWriter } from './results';
+import type { JobRun } from './run';
 import { JobRunner, MAX_TIMER_MS } from './runner';
 import { installSignalHandlers } from './signals';
 import { QueueSlots, describeQueues, parseQueueLimits } from './slots';
@@ -90,8 +91,9 @@ export class Worker {
 	#options;
 	#claimOptions;
 	#definitions = new HandlerRegistry();
-	#queues: QueueSlots[] = []; // the current queues; replaced, never modified in place
-	#slotsByName = new Map<string, QueueSlots>(); // includes removed queues with running jobs
+	#queues: QueueSlots<JobRun>[] = []; // the current queues; replaced, never modified in place
+	// Includes removed queues that still have running jobs.
+	#slotsByName = new Map<string, QueueSlots<JobRun>>();
 	#log;
 	#limits;
 	#connections: Connection[] = [];
@@ -171,7 +173,7 @@ export class Worker {
 	setQueues(queues: Record<string, number>): void {
 		const limits = parseQueueLimits(queues);
 		const previous = this.#queues;
-		const isUnchanged = (slots: QueueSlots) => slots.limit === limits.get(slots.name);
+		const isUnchanged = (slots: QueueSlots<JobRun>) => slots.limit === limits.get(slots.name);
 		if (limits.size === previous.length && previous.every(isUnchanged)) return;
 		// Keep a removed queue's slots while its jobs are running, so that they still count against
 		// the concurrency if the queue is added back.
@@ -311,7 +313,7 @@ export class Worker {
 		return this;
 	}
 
-	#findSlots(queue: string): QueueSlots | undefined {
+	#findSlots(queue: string): QueueSlots<JobRun> | undefined {
 		return this.#queues.find((slots) => slots.matches(queue));
 	}
 
@@ -325,7 +327,7 @@ export class Worker {
 
 	#checkPools() {
 		const uses = this.#definitions.all.flatMap(
-			({ handler, queue }): PoolUsage<QueueSlots>[] => {
+			({ handler, queue }): PoolUsage<QueueSlots<JobRun>>[] => {
 				const slots = this.#findSlots(queue);
 				return slots ? [[handler.tx, slots]] : [];
 			},
