@@ -9,7 +9,7 @@ const { readFileSync } = require('node:fs');
 const { setTimeout: sleep } = require('node:timers/promises');
 const pg = require('pg');
 const { defineJob, Worker } = require('jobq');
-const { Connection } = require('jobq/dist/connection');
+const { Connection } = require('jobq/dist/db/connection');
 
 const WARM_UP = 5; // seconds
 const WAITING = `SELECT count(*)::int FROM pg_stat_activity

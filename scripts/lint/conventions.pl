@@ -259,7 +259,7 @@ sub versions
 		'CHANGELOG.md' => qr/\A# Changelog\s+## (\S+)/,
 		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
 		'clients/node/package-lock.json' => qr/"name": "jobq-client",\s*"version": "([^"]+)"/,
-		'clients/node/src/report.ts' => qr/^const LIBRARY_VERSION = '([^']+)'/m,
+		'clients/node/src/worker/report.ts' => qr/^const LIBRARY_VERSION = '([^']+)'/m,
 		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
 		'clients/python/src/jobq/_worker/report.py' => qr/^LIBRARY_VERSION = "([^"]+)"/m,
 		'clients/go/report.go' => qr/libraryVersion = "([^"]+)"/,
@@ -457,7 +457,7 @@ sub fixes
 sub events
 {
 	my %lists = (
-		'clients/node/src/subscribe.ts' => qr/const QUEUE_EVENTS\b.*? = (.*?) satisfies/s,
+		'clients/node/src/client/subscribe.ts' => qr/const QUEUE_EVENTS\b.*? = (.*?) satisfies/s,
 		'clients/go/subscribe.go' => qr/\nconst \((.*?)\n\)/s,
 		'clients/python/src/jobq/_literals.py' => qr/\nQueueEvent = Literal(.*?)\n\]/s,
 		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);

@@ -27,7 +27,7 @@ module.exports = defineConfig([
 	},
 	{
 		// Prettier doesn't wrap comments or strings.
-		files: ['clients/node/src/*.ts', 'tools/web/page/*.js'],
+		files: ['clients/node/src/**/*.ts', 'tools/web/page/*.js'],
 		rules: { 'max-len': ['error', { code: 100, tabWidth: 4 }] },
 	},
 	{
@@ -35,7 +35,7 @@ module.exports = defineConfig([
 		extends: [typescript.configs.recommended],
 	},
 	{
-		files: ['clients/node/**/*.js', 'clients/node/src/*.ts'],
+		files: ['clients/node/**/*.js', 'clients/node/src/**/*.ts'],
 		rules: {
 			strict: ['error', 'global'],
 			'no-shadow': 'error',
@@ -44,7 +44,7 @@ module.exports = defineConfig([
 		},
 	},
 	{
-		files: ['clients/node/src/*.ts'],
+		files: ['clients/node/src/**/*.ts'],
 		extends: [typescript.configs.recommendedTypeChecked],
 		languageOptions: { sourceType: 'module', parserOptions: { projectService: true } },
 		rules: {

@@ -4,13 +4,13 @@
 import { resolve } from 'path';
 import { pathToFileURL } from 'url';
 import { parseArgs } from 'util';
-import type { Definition } from './definition';
-import type { TransactionSource } from './handlers';
-import type { JobMiddleware } from './middleware';
-import { groupQueuesByPool, type PoolUsage } from './pools';
-import { matchesQueue } from './slots';
-import { Worker } from './worker';
-import type { WorkerOptions } from './worker-options';
+import type { Definition } from './job/definition';
+import type { TransactionSource } from './job/handlers';
+import type { JobMiddleware } from './job/middleware';
+import { groupQueuesByPool, type PoolUsage } from './worker/pools';
+import { matchesQueue } from './worker/slots';
+import { Worker } from './worker/worker';
+import type { WorkerOptions } from './worker/worker-options';
 
 type QueueArgument = [name: string, slots: number | undefined];
 type HandleArguments = [job: Definition, options?: { tx?: TransactionSource }, handler?: unknown];

@@ -1,4 +1,4 @@
-export { adopt } from './adopt';
+export { adopt } from './client/adopt';
 export {
 	closeBatch,
 	getBatch,
@@ -6,26 +6,11 @@ export {
 	type BatchInfo,
 	type BatchMember,
 	type MemberState,
-} from './batches';
-export { serveHandler } from './child';
-export { dashboard, dashboardFetch, type FetchType } from './dashboard';
-export type { DashboardOptions, DashboardUser } from './dashboard-mount';
-export type { Begin, Connection, Database, Pool } from './database';
-export { defineJob, signal, type SignalStatus } from './define';
-export type { DefineOptions } from './define-options';
-export type { Definition, PerformOptions } from './definition';
-export type {
-	ChildOptions,
-	EnqueueManyOptions,
-	EnqueueOptions,
-	ScheduleOptions,
-	Skipping,
-} from './enqueue-options';
-export { follow, type LogLine } from './follow';
-export { pauseGroup, resumeGroup, unblockGroup } from './groups';
-export type { Health } from './health';
-export type { AbortReason, Job, JobAbortSignal, StepResult } from './job';
-export type { Failure, JobInfo, JobState } from './job-info';
+} from './client/batches';
+export { defineJob, signal, type SignalStatus } from './client/define';
+export { follow, type LogLine } from './client/follow';
+export { pauseGroup, resumeGroup, unblockGroup } from './client/groups';
+export type { Failure, JobInfo, JobState } from './client/job-info';
 export {
 	alterJob,
 	cancel,
@@ -44,15 +29,11 @@ export {
 	type Explanation,
 	type ListJobsOptions,
 	type RetryDeadJobsOptions,
-} from './jobs';
-export type { Jsonified } from './jsonified';
-export { listWorkers, type WorkerInfo, type WorkerState } from './list-workers';
-export type { Logger } from './log';
-export type { EnqueueMiddleware, JobMiddleware, NewJob } from './middleware';
-export { ChildFailed, Discard, RetryIn, Snooze, Stuck, type Child, type Outcome } from './outcomes';
-export { inSubprocess } from './processes';
-export { queryJobs, type JobQuery, type JobQueryResult } from './query-jobs';
-export type { QueueOptions, QueueSettings } from './queue-settings';
+} from './client/jobs';
+export { listWorkers, type WorkerInfo, type WorkerState } from './client/list-workers';
+export type { Logger } from './client/log';
+export { queryJobs, type JobQuery, type JobQueryResult } from './client/query-jobs';
+export type { QueueOptions, QueueSettings } from './client/queue-settings';
 export {
 	countJobs,
 	createQueue,
@@ -65,14 +46,41 @@ export {
 	type JobCounts,
 	type PurgeOptions,
 	type QueueInfo,
-} from './queues';
-export { listSchedules, unschedule, type ScheduleInfo } from './schedules';
-export { shardOf } from './shards';
-export { subscribe, type Event, type EventName, type QueueEvent } from './subscribe';
-export { enqueued, runAll } from './testing';
-export type { Interval, Unchecked } from './types';
-export { Worker } from './worker';
-export type { WorkerOptions } from './worker-options';
+} from './client/queues';
+export { listSchedules, unschedule, type ScheduleInfo } from './client/schedules';
+export { shardOf } from './client/shards';
+export { subscribe, type Event, type EventName, type QueueEvent } from './client/subscribe';
+export { dashboard, dashboardFetch, type FetchType } from './dashboard/dashboard';
+export type { DashboardOptions, DashboardUser } from './dashboard/dashboard-mount';
+export type { Begin, Connection, Database, Pool } from './db/database';
+export type { Jsonified } from './db/jsonified';
+export type { Interval, Unchecked } from './db/types';
+export type { DefineOptions } from './job/define-options';
+export type { Definition, PerformOptions } from './job/definition';
+export type {
+	ChildOptions,
+	EnqueueManyOptions,
+	EnqueueOptions,
+	ScheduleOptions,
+	Skipping,
+} from './job/enqueue-options';
+export type { AbortReason, Job, JobAbortSignal, StepResult } from './job/job';
+export type { EnqueueMiddleware, JobMiddleware, NewJob } from './job/middleware';
+export {
+	ChildFailed,
+	Discard,
+	RetryIn,
+	Snooze,
+	Stuck,
+	type Child,
+	type Outcome,
+} from './job/outcomes';
+export { enqueued, runAll } from './testing/testing';
+export type { Health } from './worker/health';
+export { serveHandler } from './worker/subprocess/child';
+export { inSubprocess } from './worker/subprocess/processes';
+export { Worker } from './worker/worker';
+export type { WorkerOptions } from './worker/worker-options';
 
 /**
  * Lets `import jobq from 'jobq'` work in TypeScript and bundlers, as it does in Node.js itself.

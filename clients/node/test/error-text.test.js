@@ -6,9 +6,12 @@ const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const { createServer } = require('node:net');
 const { test } = require('node:test');
-const { serializeError, deserializeError } = require('../dist/error-serialization');
-const { errorText } = require('../dist/error-text');
-const { addHints } = require('../dist/hints');
+const {
+	serializeError,
+	deserializeError,
+} = require('../dist/worker/subprocess/error-serialization');
+const { errorText } = require('../dist/job/error-text');
+const { addHints } = require('../dist/db/hints');
 
 const firstLine = (error) => errorText(error).split('\n')[0];
 

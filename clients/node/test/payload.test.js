@@ -40,7 +40,7 @@ test('large and small payloads arrive unchanged in one claim', async (t) => {
 });
 
 test('a bigint round-trips alongside a string with millions of escapes', () => {
-	const json = require('../dist/json');
+	const json = require('../dist/db/json');
 	const sent = [`${'\n'.repeat(5e6)}" 9007199254740993\\`, 9007199254740993n];
 	assert.ok(isDeepStrictEqual(json.parse(json.stringify(sent)), sent));
 });

@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict');
 const { test } = require('node:test');
-const { QueueSlots } = require('../dist/slots');
+const { QueueSlots } = require('../dist/worker/slots');
 
 // Simulates a series of group leases, each followed by a slow commit. Returns the number of jobs in
 // the last lease.

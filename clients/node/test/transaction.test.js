@@ -5,7 +5,7 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { once } = require('events');
 const { defineJob, enqueued, signal, Worker } = require('..');
-const { queryRows } = require('../dist/database');
+const { queryRows } = require('../dist/db/database');
 const drivers = require('./drivers');
 const { url, sql, queue, until, untilJobs, quiet } = require('./support');
 

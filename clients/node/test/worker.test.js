@@ -7,13 +7,13 @@ const { setTimeout: sleep, setImmediate } = require('timers/promises');
 const { AsyncLocalStorage } = require('async_hooks');
 const { Client, Pool } = require('pg');
 const { defineJob, Worker, signal, Discard, runAll, getJob } = require('..');
-const { Connection } = require('../dist/connection');
-const { errorText } = require('../dist/error-text');
-const { expandHosts } = require('../dist/hosts');
-const { JobRun } = require('../dist/run');
-const { WorkerJob } = require('../dist/worker-job');
-const { sendBatch } = require('../dist/operations');
-const { ResultWriter } = require('../dist/results');
+const { Connection } = require('../dist/db/connection');
+const { errorText } = require('../dist/job/error-text');
+const { expandHosts } = require('../dist/db/hosts');
+const { JobRun } = require('../dist/worker/run');
+const { WorkerJob } = require('../dist/worker/worker-job');
+const { sendBatch } = require('../dist/worker/operations');
+const { ResultWriter } = require('../dist/worker/results');
 const { url, sql, queue, until, untilJobs, freePort, verify, loggerInto } = require('./support');
 
 // Runs a worker until the test ends.

@@ -1,0 +1,431 @@
+// Job definitions, and the calls that enqueue jobs in the application's transaction.
+
+import { types } from 'util';
+import { checkConnection, queryRows, type Connection, type SqlValue } from '../db/database';
+import * as json from '../db/json';
+import { checkObject, checkOptions, unknownOptionError } from '../db/option-names';
+import {
+	ENQUEUE_OPTIONS,
+	SCHEDULE_OPTIONS,
+	toSqlArguments,
+	encodeJobOptions,
+	appendNamedArguments,
+} from '../db/options';
+import type { Unchecked } from '../db/types';
+import { checkFunction, throwInvalid, jobIdParam, textParam as asText } from '../db/values';
+import { SERIALIZE_CHILDREN, type ChildDefinition } from '../job/children';
+import type { DefineOptions } from '../job/define-options';
+import type { Definition, PerformOptions } from '../job/definition';
+import type { ChildOptions, ScheduleOptions } from '../job/enqueue-options';
+import type { InternalDefinition } from '../job/handlers';
+import { validateMiddleware, runMiddleware } from '../job/middleware';
+import * as tracing from '../job/tracing';
+import { signalName } from '../job/waits';
+import { perform } from './perform';
+import { createQueue, queryCreatingQueue } from './queues';
+import { scheduleInSameQueue } from './schedules';
+
+// A call's options, which are validated when they are converted to SQL.
+type CallOptions<Headers = tracing.JobHeaders> = Record<string, unknown> & { headers?: Headers };
+
+// id can be null with onConflict: 'skip'. Definition's overloads expose that in the public types.
+interface EnqueuedRow {
+	id: string;
+}
+
+// Enqueue options that a definition can set defaults for. The payload-derived ones are specified as
+// functions of the payload.
+const PAYLOAD_DERIVED_OPTIONS = ['groupKey', 'uniqueKey', 'cost'];
+const SCHEDULABLE_OPTIONS = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey', 'cost'];
+const UNIQUE_KEY_OPTIONS = ['onConflict', 'uniqueFor', 'maxDelay'];
+const JOB_DEFAULT_OPTIONS = [...SCHEDULABLE_OPTIONS, 'delay', 'uniqueKey', ...UNIQUE_KEY_OPTIONS];
+const DEFINE_OPTIONS = [
+	'queue',
+	'parse',
+	'backoff',
+	'aroundEnqueue',
+	'aroundJob',
+	...JOB_DEFAULT_OPTIONS,
+];
+
+const ENQUEUE_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
+const SCHEDULE_ARGUMENTS =
+	'queue => $1::text, payload => $2::text::jsonb, job_name => $3::text, cron => $4::text';
+
+// Throws a TypeError if the backoff option is set to anything but a synchronous function.
+function checkBackoff(backoff: unknown, name: string): void {
+	if (backoff == null) return;
+	if (typeof backoff !== 'function' || types.isAsyncFunction(backoff)) {
+		throwInvalid(
+			backoff,
+			`the backoff option of job "${name}"`,
+			'a synchronous function (attempt, error) => delay',
+		);
+	}
+}
+
+// Returns the payloads' JSON texts, or throws if PostgreSQL cannot store one of them.
+function checkPayloadsStorable(texts: string[]): string[] {
+	if (texts.length === 1) return [json.ensureStorable(texts[0], 'payload')];
+	return texts.map((text, i) => json.ensureStorable(text, `payloads[${i}]`));
+}
+
+// Fast path for enqueueing a single job. jobq._enqueue() returns NULL if the queue has to be
+// created first, and 0 if the job was skipped as a duplicate.
+async function enqueueOne(
+	db: Connection,
+	values: string[],
+	options: CallOptions,
+): Promise<EnqueuedRow[]> {
+	const jobOptions = json.stringify(encodeJobOptions(options));
+	const hasNoOptions = jobOptions === '{}';
+	const text = `SELECT jobq._enqueue($1, $2, $3, ${hasNoOptions ? 'NULL' : '$4'}) AS id`;
+	for (;;) {
+		const [{ id }] = await queryRows<{ id: SqlValue }>(
+			db,
+			text,
+			hasNoOptions ? values : [...values, jobOptions],
+		);
+		if (id !== null) return [{ id: id === '0' ? null : id } as EnqueuedRow];
+		await createQueue(db, values[0], { onConflict: 'keep' });
+	}
+}
+
+class JobDefinition implements InternalDefinition, ChildDefinition {
+	readonly name;
+	readonly queue;
+	readonly parse;
+	readonly backoff;
+	readonly aroundJob;
+	#defaults: Record<string, unknown> = {};
+	#aroundEnqueue;
+
+	constructor(name: string, callOptions: Partial<DefineOptions<unknown>> = {}) {
+		checkObject(callOptions);
+		const { queue, parse, backoff, aroundEnqueue, aroundJob, ...options } = callOptions;
+		for (const [option, value] of Object.entries(options)) {
+			if (!JOB_DEFAULT_OPTIONS.includes(option))
+				throw unknownOptionError(option, DEFINE_OPTIONS);
+			if (value == null) continue;
+			if (PAYLOAD_DERIVED_OPTIONS.includes(option) && typeof value !== 'function') {
+				throw new TypeError(
+					`the ${option} option of job "${name}" must be a function that takes the ` +
+						'payload',
+				);
+			}
+			if (!PAYLOAD_DERIVED_OPTIONS.includes(option))
+				toSqlArguments({ [option]: value }, ENQUEUE_OPTIONS);
+			this.#defaults[option] = value;
+		}
+		if (typeof name !== 'string' || name === '') {
+			throw new TypeError(
+				'a job name is required, as in defineJob("send_mail", { queue: "mail" })',
+			);
+		}
+		if (typeof queue !== 'string' || queue === '') {
+			throw new TypeError(
+				`job "${name}" requires a queue, as in defineJob("${name}", { queue: "mail" })`,
+			);
+		}
+		checkBackoff(backoff, name);
+		if (parse != null) checkFunction(parse, `the parse option of job "${name}"`);
+		this.name = name;
+		this.queue = queue;
+		this.parse = parse;
+		this.backoff = backoff;
+		this.aroundJob = validateMiddleware(aroundJob, 'aroundJob');
+		this.#aroundEnqueue = validateMiddleware(aroundEnqueue, 'aroundEnqueue');
+	}
+
+	// Computes an option from the payload. Rejects undefined, which usually means a misspelled
+	// property name.
+	#deriveOption(option: string, payload: unknown): unknown {
+		const value = (this.#defaults[option] as (payload: unknown) => unknown)(payload);
+		if (value !== undefined) return value;
+		throw new TypeError(
+			`the ${option} function of job "${this.name}" returned undefined: return a value, or ` +
+				'null to leave it unset',
+		);
+	}
+
+	// Merges the definition's defaults into a call's options. The call's options win, even if null.
+	#withDefaults<Headers = tracing.JobHeaders>(
+		options: { headers?: Headers },
+		payloads: unknown[],
+		isBulk: boolean,
+	): CallOptions<Headers> {
+		const merged: CallOptions<Headers> = { ...options };
+		if (!isBulk && PAYLOAD_DERIVED_OPTIONS.some((option) => merged[`${option}s`] != null)) {
+			throw new TypeError(
+				'groupKeys, uniqueKeys and costs are only valid with enqueueMany()',
+			);
+		}
+		if (isBulk && (merged.uniqueKey ?? merged.cost) != null) {
+			throw new TypeError(
+				'enqueueMany() does not accept uniqueKey or cost: use uniqueKeys and costs, with ' +
+					'one value per payload',
+			);
+		}
+		if (isBulk && merged.groupKey != null) {
+			if (merged.groupKeys != null)
+				throw new TypeError('cannot specify both groupKey and groupKeys');
+			merged.groupKeys = payloads.map(() => merged.groupKey);
+			delete merged.groupKey;
+		}
+		for (const [option, value] of Object.entries(this.#defaults)) {
+			if (option === 'delay' && merged.runAt != null) continue;
+			if (merged[option] === null || (isBulk && merged[`${option}s`] === null)) continue;
+			if (!PAYLOAD_DERIVED_OPTIONS.includes(option)) merged[option] ??= value;
+			else if (isBulk)
+				merged[`${option}s`] ??= payloads.map((payload) =>
+					this.#deriveOption(option, payload),
+				);
+			else merged[option] ??= this.#deriveOption(option, payloads[0]);
+		}
+		// If this job ended up without a unique key, drop the options that require one.
+		if (this.#defaults.uniqueKey && (merged.uniqueKey ?? merged.uniqueKeys) == null) {
+			for (const option of UNIQUE_KEY_OPTIONS) delete merged[option];
+		}
+		return merged;
+	}
+
+	// Serializes the payloads and calls send() inside the enqueue middleware. Both of send()'s
+	// arguments have one element per payload.
+	#sendThroughMiddleware<T, List extends tracing.JobHeaders[] | undefined>(
+		payloads: unknown[],
+		headers: List,
+		send: (texts: string[], headers: List | tracing.JobHeaders[]) => Promise<T>,
+		scheduled = false,
+	): Promise<T> {
+		const texts = payloads.map((payload) => json.serializePayload(this, payload));
+		if (this.#aroundEnqueue.length === 0) return send(checkPayloadsStorable(texts), headers);
+		const jobs = texts.map((text, i) => ({
+			name: this.name,
+			queue: this.queue,
+			payload: json.parse(text),
+			headers: { ...headers?.[i] },
+			scheduled,
+		}));
+		const exposedJobs = [...jobs];
+		return runMiddleware(this.#aroundEnqueue, exposedJobs, () => {
+			// Silently ignoring a replaced job could store a payload in plaintext that the
+			// middleware meant to encrypt.
+			if (
+				exposedJobs.length !== jobs.length ||
+				exposedJobs.some((job, i) => job !== jobs[i])
+			) {
+				throw new TypeError(
+					'middleware must not add, remove or replace jobs: to change a payload, set ' +
+						'job.payload',
+				);
+			}
+			return send(
+				checkPayloadsStorable(jobs.map((job) => json.serializePayload(this, job.payload))),
+				jobs.map((job) => (Object.keys(job.headers).length > 0 ? job.headers : null)),
+			);
+		});
+	}
+
+	async enqueue(db: Connection, payload: unknown, options = {}): Promise<string> {
+		return this.#enqueueWith(db, 'enqueue', payload, options);
+	}
+
+	async openBatch(db: Connection, payload: unknown, options = {}): Promise<string> {
+		return this.#enqueueWith(db, 'open_batch', payload, options);
+	}
+
+	async #enqueueWith(
+		db: Connection,
+		call: 'enqueue' | 'open_batch',
+		payload: unknown,
+		callOptions: object,
+	): Promise<string> {
+		checkConnection(db);
+		checkObject(callOptions);
+		const options = tracing.inject(this.#withDefaults(callOptions, [payload], false));
+		const rows = await this.#sendThroughMiddleware(
+			[payload],
+			[options.headers],
+			([text], [headers]) => {
+				const values = [this.queue, text, this.name];
+				const merged = { ...options, headers };
+				if (call === 'enqueue') return enqueueOne(db, values, merged);
+				const args = appendNamedArguments(
+					ENQUEUE_ARGUMENTS,
+					values,
+					merged,
+					ENQUEUE_OPTIONS,
+				);
+				return queryCreatingQueue<EnqueuedRow>(
+					db,
+					`SELECT jobq.${call}(${args})::text AS id`,
+					values,
+				);
+			},
+		);
+		return rows[0].id;
+	}
+
+	async enqueueMany(
+		db: Connection,
+		payloads: unknown[],
+		callOptions: { headers?: tracing.JobHeaders[] } = {},
+	): Promise<string[]> {
+		checkConnection(db);
+		checkObject(callOptions);
+		if (!Array.isArray(payloads))
+			throw new TypeError(
+				'enqueueMany() requires an array of payloads. Did you forget an await?',
+			);
+		if (payloads.length === 0) return [];
+		const perJob = callOptions.headers ?? payloads;
+		if (!Array.isArray(perJob) || perJob.length !== payloads.length) {
+			throw new TypeError('headers must be an array with one element for each payload');
+		}
+		const merged = this.#withDefaults(callOptions, payloads, true);
+		const options = tracing.injectMany(merged, payloads.length);
+		const rows = await this.#sendThroughMiddleware(
+			payloads,
+			options.headers,
+			(texts, headers) => {
+				const values = [this.queue, `[${texts.join()}]`, this.name];
+				const args = appendNamedArguments(
+					ENQUEUE_ARGUMENTS,
+					values,
+					{ ...options, headers },
+					ENQUEUE_OPTIONS,
+				);
+				const text = `SELECT job_id::text AS id FROM jobq.enqueue_many(${args})`;
+				return queryCreatingQueue<EnqueuedRow>(db, text, values, ' ORDER BY ord');
+			},
+		);
+		return rows.map((row) => row.id);
+	}
+
+	[SERIALIZE_CHILDREN]<T>(
+		payloads: unknown[],
+		callOptions: ChildOptions,
+		send: (jobs: string) => Promise<T>,
+	): Promise<T> {
+		const options = tracing.inject(callOptions);
+		const perJob = payloads.map((payload) => this.#withDefaults(options, [payload], false));
+		const headers = payloads.map(() => options.headers);
+		return this.#sendThroughMiddleware(payloads, headers, (texts, finalHeaders) => {
+			const jobs = texts.map((text, i) => {
+				const jobOptions = encodeJobOptions({ ...perJob[i], headers: finalHeaders[i] });
+				const child = { ...jobOptions, queue: this.queue, name: this.name };
+				return `{"payload":${text},${json.stringify(child).slice(1)}`;
+			});
+			return send(`[${jobs.join()}]`);
+		});
+	}
+
+	async schedule(
+		db: Connection,
+		cron: string,
+		payload: unknown,
+		callOptions: ScheduleOptions = {},
+	): Promise<void> {
+		checkConnection(db);
+		checkObject(callOptions);
+		if (typeof cron !== 'string') throwInvalid(cron, 'cron', "a string such as '0 3 * * *'");
+		const unsupported = Object.keys(this.#defaults).find(
+			(option) => !SCHEDULABLE_OPTIONS.includes(option),
+		);
+		if (unsupported !== undefined) {
+			throw new TypeError(
+				`cannot schedule job "${this.name}" because schedules do not ` +
+					`support its ${unsupported} ` +
+					'option: schedule a separate job that enqueues it',
+			);
+		}
+		const options = {
+			...this.#withDefaults(callOptions, [payload], false),
+			name: callOptions.name ?? this.name,
+		};
+		const guardAgainstMove =
+			callOptions.name == null && (callOptions.onConflict ?? 'replace') === 'replace';
+		const send = async ([text]: string[], [headers]: tracing.JobHeaders[]) => {
+			const values = [this.queue, text, this.name, cron];
+			const merged = { ...options, headers, onConflict: undefined };
+			const args = appendNamedArguments(SCHEDULE_ARGUMENTS, values, merged, SCHEDULE_OPTIONS);
+			const sql = `SELECT jobq.schedule(${args},
+				on_conflict => $${values.length + 1}::text)::text AS next`;
+			const save = async (onConflict: SqlValue) =>
+				(await queryCreatingQueue<{ next: SqlValue }>(db, sql, [...values, onConflict]))[0]
+					.next;
+			if (guardAgainstMove) await scheduleInSameQueue(db, this, save);
+			else await save(asText(callOptions.onConflict ?? 'replace', 'onConflict'));
+		};
+		await this.#sendThroughMiddleware([payload], [options.headers], send, true);
+	}
+
+	async perform(payload: unknown, options?: PerformOptions<unknown>): Promise<unknown> {
+		return perform(this, payload, options);
+	}
+}
+
+/**
+ * Defines a kind of job, which you can then enqueue and register a handler for.
+ *
+ * `Result` is what the handler must return, and what `job.run()` gives to a parent. Results are
+ * stored as JSON, so declare a timestamp as a string, not a `Date`. If you use OpenTelemetry, each
+ * job's trace is automatically linked to the trace that enqueued it.
+ *
+ * @param name - The job name. A handler for `'*'` receives the queue's jobs that have no other
+ *   handler, including unnamed jobs.
+ * @param options - The queue, and defaults for every job.
+ */
+export function defineJob<Payload = Unchecked, Result = unknown>(
+	name: string,
+	options: DefineOptions<Payload>,
+): Definition<Payload, Result> {
+	// The type parameters only constrain callers. Internally, payloads and results are unknown.
+	const definition: Definition<unknown> = new JobDefinition(
+		name,
+		options as DefineOptions<unknown>,
+	);
+	return definition as Definition<Payload, Result>;
+}
+
+/** The result of {@link signal}. */
+export type SignalStatus = 'woken' | 'kept' | 'duplicate' | 'not_found';
+
+/**
+ * Sends a signal to a job, which receives it in `job.suspend()`.
+ *
+ * A signal that arrives early is kept until the job waits for it. Requires the `manage` privilege,
+ * or `enqueue` if your role enqueued the job.
+ *
+ * @param db - The connection, pool or transaction to use.
+ * @param job - The job ID.
+ * @param name - The signal name.
+ * @param payload - Any JSON value. Without one, the job receives `true`.
+ * @param options.uniqueKey - Deduplicates signals with this name. Set it if the sender may retry,
+ *   as webhooks do.
+ * @returns `'woken'` if the job was waiting for the signal, `'kept'` if it was stored for later
+ *   (also for a dead job), `'duplicate'` for a repeated unique key, or `'not_found'` if the job has
+ *   finished or does not exist.
+ */
+export async function signal(
+	db: Connection,
+	job: string,
+	name: string,
+	payload: unknown = true,
+	options: { uniqueKey?: string } = {},
+): Promise<SignalStatus> {
+	checkConnection(db);
+	checkOptions(options, ['uniqueKey']);
+	const { uniqueKey = null } = options;
+	const key = uniqueKey === null ? null : asText(uniqueKey, 'uniqueKey');
+	const text = json.ensureStorable(
+		json.serializePayload({ parse: true }, payload ?? true),
+		'payload',
+	);
+	const rows = await queryRows<{ answer: SignalStatus }>(
+		db,
+		'SELECT jobq.signal($1::text::bigint, $2::text, $3::text::jsonb, $4::text) AS answer',
+		[jobIdParam(job), signalName(name), text, key],
+	);
+	return rows[0].answer;
+}

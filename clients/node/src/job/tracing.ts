@@ -1,0 +1,78 @@
+// Links each job's trace to the trace that enqueued it, if the application uses OpenTelemetry.
+
+import type * as OpenTelemetry from '@opentelemetry/api';
+import { isError } from '../db/values';
+import type { Job } from './job';
+
+export type JobHeaders = Record<string, unknown> | null | undefined;
+
+// npm installs optional dependencies by default, so bundlers can resolve this without a warning.
+let api: typeof OpenTelemetry | undefined;
+try {
+	// eslint-disable-next-line @typescript-eslint/no-require-imports -- an import can't be optional
+	api = require('@opentelemetry/api') as typeof OpenTelemetry;
+} catch {
+	// The package is not installed, so tracing is disabled.
+}
+
+// Returns headers that propagate the active trace, or undefined if there is none.
+function traceHeaders() {
+	if (!api || !api.trace.getActiveSpan()) return undefined;
+	const headers = {};
+	api.propagation.inject(api.context.active(), headers);
+	return headers;
+}
+
+export function inject<Options extends { headers?: JobHeaders }>(options: Options): Options {
+	const headers = traceHeaders();
+	return headers ? { ...options, headers: { ...headers, ...options.headers } } : options;
+}
+
+export function injectMany<Options extends { headers?: JobHeaders[] }>(
+	options: Options,
+	count: number,
+): Options {
+	const headers = traceHeaders();
+	if (!headers) return options;
+	return {
+		...options,
+		headers: Array.from({ length: count }, (_, i) => ({ ...headers, ...options.headers?.[i] })),
+	};
+}
+
+// The API package may be installed even though the application has not registered a provider.
+function isTracingEnabled({ trace }: typeof OpenTelemetry): boolean {
+	const provider: Partial<OpenTelemetry.ProxyTracerProvider> = trace.getTracerProvider();
+	return !provider.getDelegateTracer || provider.getDelegateTracer('jobq') !== undefined;
+}
+
+// Runs a handler in a new span, linked to the span that enqueued the job.
+export function withJobSpan(job: Job, run: () => unknown): unknown {
+	if (!api || !isTracingEnabled(api)) return run();
+	const producer =
+		job.headers &&
+		api.trace.getSpanContext(api.propagation.extract(api.ROOT_CONTEXT, job.headers));
+	const options = {
+		kind: api.SpanKind.CONSUMER,
+		links: producer ? [{ context: producer }] : [],
+		attributes: {
+			'messaging.system': 'jobq',
+			'messaging.destination.name': job.queue,
+			'messaging.message.id': job.id,
+			'jobq.attempt': job.attempt,
+		},
+	};
+	return api.trace
+		.getTracer('jobq')
+		.startActiveSpan(`${job.queue} ${job.name}`, options, api.ROOT_CONTEXT, async (span) => {
+			try {
+				return await run();
+			} catch (error) {
+				span.recordException(isError(error) ? error : String(error));
+				span.setStatus({ code: api.SpanStatusCode.ERROR, message: String(error) });
+				throw error;
+			} finally {
+				span.end();
+			}
+		});
+}

@@ -1,0 +1,61 @@
+// Stops a worker when its queues are empty, or it reaches its job or memory limit.
+
+import type { WorkerLog } from '../client/log';
+import type { WorkerOptions } from './worker-options';
+
+// Key for the job property that passes the worker's maxMemory to inSubprocess(). The symbol is
+// global, because the worker and the handler can come from different copies of the library.
+export const MAX_MEMORY = Symbol.for('jobq.maxMemory');
+
+export class WorkerLimits {
+	claimedJobs = 0; // total jobs claimed, excluding those without a handler
+	stopReason: string | null = null; // why the worker has stopped claiming jobs
+	readonly untilEmpty: boolean;
+	#maxJobs;
+	#maxMemory;
+	#log;
+	#stopReasonLogged = false;
+
+	constructor(
+		options: Pick<WorkerOptions, 'untilEmpty' | 'maxJobs' | 'maxMemory'>,
+		log: WorkerLog,
+	) {
+		const { untilEmpty = false, maxJobs = Infinity, maxMemory = Infinity } = options;
+		if (!(maxJobs >= 1 && maxMemory >= 1)) {
+			throw new RangeError('maxJobs and maxMemory must be at least 1');
+		}
+		this.untilEmpty = untilEmpty;
+		this.#maxJobs = Math.floor(maxJobs);
+		this.#maxMemory = maxMemory;
+		this.#log = log;
+	}
+
+	get jobsLeft() {
+		return this.#maxJobs - this.claimedJobs;
+	}
+
+	canClaim() {
+		// Run at least one job even if we start out over the memory limit, so that the queue makes
+		// progress.
+		const checksMemory = this.#maxMemory < Infinity && this.claimedJobs > 0;
+		if (this.jobsLeft <= 0) this.markReached(`reached the limit of ${this.claimedJobs} jobs`);
+		else if (checksMemory && process.memoryUsage.rss() > this.#maxMemory) {
+			this.markReached(`memory usage exceeds the limit of ${this.#maxMemory} bytes`);
+		}
+		return this.stopReason === null;
+	}
+
+	// Stops counting a job that was claimed but never ran. Otherwise, a worker could keep reaching
+	// its limit without running a single job.
+	discountJob() {
+		this.claimedJobs--;
+		this.stopReason = null;
+	}
+
+	markReached(reason: string): void {
+		if (!this.#stopReasonLogged)
+			this.#log.write('info', `the worker is no longer claiming jobs: ${reason}`);
+		this.#stopReasonLogged = true;
+		this.stopReason ??= reason;
+	}
+}

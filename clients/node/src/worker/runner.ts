@@ -1,0 +1,523 @@
+// Assigns claimed jobs to slots, runs their handlers, and reports the outcomes.
+
+import { AsyncResource } from 'async_hooks';
+import { setImmediate, setTimeout, clearTimeout } from 'timers';
+import type { WorkerLog, LogFields } from '../client/log';
+import { errorText, joinTruncated } from '../job/error-text';
+import type { Handler, HandlerFunction, Registration } from '../job/handlers';
+import type { AbortReason } from '../job/job';
+import { runJobMiddleware } from '../job/middleware';
+import { Snooze, Discard, RetryIn, validateOutcome } from '../job/outcomes';
+import { resolveResult, isPromise } from '../job/resolve-result';
+import { withJobSpan } from '../job/tracing';
+import { planRetry } from './backoff';
+import { JobChunk } from './chunk';
+import type { Claimer } from './claims';
+import type { HandlerRegistry } from './handler-registry';
+import { coolDownOperation } from './operations';
+import type { ResultWriter } from './results';
+import type { JobRun } from './run';
+import type { QueueSlots } from './slots';
+import { WITH_PROCESS, NOT_STARTED, type ProcessHandler } from './subprocess/processes';
+import { PoolClosedError, runInTransaction } from './transaction';
+import { WorkerJob } from './worker-job';
+
+const LEASE_NOT_RENEWED = 'its lease could not be renewed in time';
+const MAX_IMMEDIATE_STARTS = 16; // claims up to this size start their jobs synchronously
+const MAX_SLOT_WAIT_MS = 200; // release prefetched jobs if no slot frees up within this time
+const MAX_UNHANDLED_NAMES = 100; // limit on distinct unhandled job names to log
+export const MAX_TIMER_MS = 2 ** 31 - 1;
+const COMMITTED = Symbol("completed in the handler's transaction");
+
+export class JobRunner {
+	running = new Set<JobRun>();
+	stuck = new Set<JobRun>(); // handlers that are still running long after being aborted
+	unhandledNames = new Set<string>(); // names of jobs for which this worker has no handler
+	lostLeases = 0;
+	stopping = false;
+	// How long a job may wait for a child process to start, as a fraction of the job's timeout.
+	startTimeoutFraction = 0.1;
+	maxMemory?: number; // in bytes, for each child process
+	claimer!: Claimer; // set by connect()
+	results!: ResultWriter;
+	#definitions;
+	#log;
+	#stuckAfter;
+	#stopWorker;
+	#filling = false;
+
+	constructor(
+		definitions: HandlerRegistry,
+		log: WorkerLog,
+		stuckAfter: number,
+		stopWorker: (error: Error) => void,
+	) {
+		this.#definitions = definitions;
+		this.#log = log;
+		this.#stuckAfter = stuckAfter;
+		this.#stopWorker = stopWorker;
+	}
+
+	connect(claimer: Claimer, results: ResultWriter): void {
+		this.claimer = claimer;
+		this.results = results;
+	}
+
+	findDefinition(run: JobRun): Registration | undefined {
+		return this.#definitions.forJob(run);
+	}
+
+	// Accepts newly claimed jobs. For a group lease, runs contains only the first job.
+	accept(runs: JobRun[], size: number, now: number): void {
+		const queues = new Set<QueueSlots<JobRun>>();
+		const candidates = runs.filter((run) => run.attempt > 1 || run.groupKey !== null);
+		if (candidates.length > 0) this.#deferBehindTimedOut(candidates, now);
+		for (const run of runs) {
+			if (run.finished) continue;
+			run.queue.add(run, size, now);
+			queues.add(run.queue);
+		}
+		this.releaseWaiting([...queues].filter((slots) => slots.claimIsStale));
+		const start = () => {
+			for (const slots of queues) {
+				if (this.stopping || slots.closed) this.releaseWaiting([slots]);
+				else this.#fillSlots(slots);
+			}
+		};
+		// For a large claim, yield first, so that the server can work on the next claim while we
+		// start these jobs.
+		if (runs.length <= MAX_IMMEDIATE_STARTS) start();
+		else setImmediate(start);
+	}
+
+	// Applies new concurrency limits to the jobs that are claimed but have not started.
+	onQueuesResized(queues: QueueSlots<JobRun>[]): void {
+		for (const slots of queues) {
+			if (slots.closed) this.releaseWaiting([slots]);
+			else this.#fillSlots(slots);
+		}
+	}
+
+	// Keeps newly claimed jobs from overlapping with a handler that has timed out but is still
+	// running, until that handler is considered stuck. If runs includes a retry of the timed-out
+	// job, we release it with a delay. We also hold back one job from the same group, which is
+	// enough to stall a FIFO group but lets a parallel group continue.
+	#deferBehindTimedOut(runs: JobRun[], now: number): void {
+		for (const timedOut of this.running) {
+			// Allow a margin, because the server may notice the timeout before we do.
+			const margin = Math.min((timedOut.deadline - timedOut.startedAt) / 10, 1000);
+			if (now < timedOut.deadline - margin || now >= timedOut.deadline + this.#stuckAfter)
+				continue;
+			for (const run of runs) {
+				const sameGroup =
+					run.queueName === timedOut.queueName && run.groupKey === timedOut.groupKey;
+				if (sameGroup && timedOut.groupKey !== null) timedOut.blockedJobId ??= run.id;
+				if (!run.finished && (run.id === timedOut.id || run.id === timedOut.blockedJobId)) {
+					this.#release(run, '1 s', 'a timed-out handler is still running');
+				}
+			}
+		}
+	}
+
+	// Starts jobs in all free slots. #filling prevents recursion when a handler returns
+	// synchronously.
+	#fillSlots(slots: QueueSlots<JobRun>): void {
+		if (this.#filling) return;
+		this.#filling = true;
+		const now = performance.now();
+		for (const chunk of slots.openChunks) this.#fillChunk(slots, chunk);
+		for (let run = slots.take(now); run; run = slots.take(now)) this.#start(run);
+		this.#filling = false;
+		this.claimer.wake();
+	}
+
+	#start(run: JobRun): void {
+		if (run.leaseGone) {
+			this.#advanceSlot(run, false);
+			return;
+		}
+		const definition = this.findDefinition(run);
+		if (run.abortReason === 'cancelled' || !definition) {
+			if (definition) this.results.fail(run, 'cancelled');
+			else this.#releaseUnhandled(run);
+			this.#advanceSlot(run, false);
+			return;
+		}
+		if (definition.handler.bulk) this.#openChunk(run, definition);
+		else this.#startHandler(run, definition);
+	}
+
+	// Opens a chunk in this job's slot. We wait for more jobs for at most half of the job's
+	// remaining timeout.
+	#openChunk(run: JobRun, definition: Registration): void {
+		const chunk = new JobChunk(definition, run, (member) => this.findDefinition(member));
+		const wait = Math.min(chunk.handler.wait, (run.deadline - performance.now()) / 2);
+		run.queue.openChunks.add(chunk);
+		chunk.timer = setTimeout(() => this.#runChunk(run.queue, chunk), wait);
+		this.#fillChunk(run.queue, chunk);
+	}
+
+	#fillChunk(slots: QueueSlots<JobRun>, chunk: JobChunk<JobRun>): void {
+		const findDefinition = (member: JobRun) => this.findDefinition(member);
+		slots.takeMatching((run) => {
+			const accepted = chunk.accepts(run, findDefinition);
+			if (accepted) chunk.add(run, findDefinition);
+			return accepted;
+		});
+		if (chunk.capacity === 0) this.#runChunk(slots, chunk);
+	}
+
+	#runChunk(slots: QueueSlots<JobRun>, chunk: JobChunk<JobRun>): void {
+		clearTimeout(chunk.timer);
+		slots.openChunks.delete(chunk);
+		for (const run of chunk.close(
+			(member) => !member.leaseGone && member.abortReason === null,
+		)) {
+			if (!run.leaseGone) this.results.fail(run, 'cancelled');
+			run.finished = true;
+			if (run.nextInGroup) this.#release(run.nextInGroup);
+		}
+		if (chunk.size === 0) this.#freeSlot(slots);
+		for (const run of chunk.runs) this.#startHandler(run, this.findDefinition(run)!);
+	}
+
+	#startHandler(run: JobRun, definition: Registration): void {
+		run.startedAt = performance.now();
+		this.running.add(run);
+		let result;
+		try {
+			// Give each job its own async context, so that AsyncLocalStorage stores don't leak.
+			result = new AsyncResource('jobq').runInAsyncScope(
+				this.#callHandler,
+				this,
+				run,
+				definition,
+			);
+			if (isPromise(result)) result = Promise.resolve(result);
+		} catch (error) {
+			this.#onHandlerSettled(run, true, error);
+			return;
+		}
+		if (result instanceof Promise) {
+			this.#startTimeoutTimer(run);
+			result.then(
+				(value) => this.#onHandlerSettled(run, false, value),
+				(error) => this.#onHandlerSettled(run, true, error),
+			);
+		} else this.#onHandlerSettled(run, false, result);
+	}
+
+	#callHandler(run: JobRun, { parse, handler, aroundJob }: Registration): unknown {
+		const job = new WorkerJob(run, this.results, this.maxMemory);
+		const hasTx = Boolean(handler.tx);
+		const invoke = (handle: HandlerFunction) => {
+			this.#checkCanStart(run);
+			const work = () => {
+				const value = parse ? parse(run.payload) : run.payload;
+				if (hasTx) return this.#callInTransaction(run, handler, value);
+				return run.chunk
+					? run.chunk.join(run, value, job)
+					: resolveResult(handle(value, job));
+			};
+			return withJobSpan(job, () => runJobMiddleware(aroundJob, run, job, work, hasTx));
+		};
+		const withProcess = (handler.run as ProcessHandler)[WITH_PROCESS];
+		if (hasTx || !withProcess) return invoke(handler.run);
+		// No application code runs until the process is ready, so the job can safely be released if
+		// startup takes too long.
+		const startTimeout = Math.max(run.deadline - run.startedAt, 1) * this.startTimeoutFraction;
+		return withProcess(startTimeout, job.signal, invoke);
+	}
+
+	// Throws if the job was aborted, timed out or outlived its lease before the handler could
+	// start. We can't rely on timers for this, because they fire late if the process was paused.
+	#checkCanStart(run: JobRun): void {
+		if (run.abortReason !== null)
+			throw new Error('the job was aborted before its handler started');
+		if (run.timeLeft() > 0) return;
+		this.#log.job('warn', run, 'was not started because its lease or timeout expired');
+		throw new Snooze('0');
+	}
+
+	async #callInTransaction(
+		run: JobRun,
+		handler: Handler,
+		value: unknown,
+	): Promise<typeof COMMITTED> {
+		if (run.hasPredecessor) await this.results.flush(run); // complete a group's jobs in order
+		try {
+			await runInTransaction(handler.tx!, run, this.results, (tx, transaction) => {
+				this.#checkCanStart(run);
+				return resolveResult(handler.run(value, new WorkerJob(run, transaction), tx));
+			});
+		} catch (error) {
+			if (!(error instanceof PoolClosedError)) throw error;
+			this.#stopWorker(error); // all later jobs would fail too
+			throw new Snooze('1 s', error.message);
+		}
+		return COMMITTED;
+	}
+
+	// Fails the attempt when its timeout expires, even if the handler keeps running.
+	#startTimeoutTimer(run: JobRun): void {
+		if (run.deadline - run.startedAt > MAX_TIMER_MS) return;
+		const remaining = Math.max(run.deadline - performance.now(), 0);
+		run.timeoutTimer = setTimeout(() => {
+			if (run.leaseGone) return;
+			run.abort('timeout');
+			run.leaseGone = true;
+			this.#logFailure(run, run.timeoutMessage(), { err: new Error(`${run} timed out`) });
+			const fail = () =>
+				run.stepError
+					? this.#reportStepError(run)
+					: this.results.fail(run, run.timeoutMessage());
+			if (run.lockedByTx) run.onUnlocked = fail;
+			else fail();
+		}, remaining);
+	}
+
+	#onHandlerSettled(run: JobRun, failed: boolean, value: unknown): void {
+		const { chunk } = run;
+		if (chunk === null) {
+			this.#advanceSlot(run, this.#recordOutcome(run, failed, value));
+			return;
+		}
+		chunk.outcomes.set(run, [failed, value]);
+		chunk.markArrived(run);
+		if (chunk.outcomes.size < chunk.size) return;
+		for (const lease of chunk.leases) this.#finishChunkLease(lease, chunk.outcomes);
+		this.#freeSlot(run.queue);
+	}
+
+	// Records the outcomes for one lease in order. If a job did not complete, the jobs after it are
+	// released.
+	#finishChunkLease(lease: JobRun[], outcomes: JobChunk<JobRun>['outcomes']): void {
+		let completed = true;
+		for (const run of lease) {
+			run.leaseGone ||= !completed;
+			const wasCompleted = completed;
+			completed = this.#recordOutcome(run, ...outcomes.get(run)!);
+			run.finished = true;
+			if (wasCompleted && !completed && run.nextInGroup) this.#release(run.nextInGroup);
+		}
+		const last = lease[lease.length - 1];
+		const { nextInGroup: next, queue } = last;
+		if (!completed || !next) return;
+		if (this.#canContinueGroup(last)) queue.add(next, 0, performance.now());
+		else this.#release(next);
+	}
+
+	// Returns whether the next job in the group lease may start, now that this job has completed.
+	#canContinueGroup({ draining, queue, nextInGroup: next }: JobRun): boolean {
+		if (draining || this.stopping || queue.closed || queue.busy > queue.limit) return false;
+		return next !== null && performance.now() <= next.groupStartDeadline;
+	}
+
+	// Reports a handler's outcome to the server. Returns whether the job completed.
+	#recordOutcome(run: JobRun, failed: boolean, value: unknown): boolean {
+		const now = performance.now();
+		clearTimeout(run.timeoutTimer);
+		this.running.delete(run);
+		if (run.abortReason !== null) this.stuck.delete(run);
+		run.payload = null; // free the memory now, since sending the outcome may take a while
+		if (value === NOT_STARTED && !run.leaseGone) {
+			this.claimer.discountJobs(run);
+			this.results.release(run, '0', 'the handler process is still starting');
+			return false;
+		}
+		run.queue.recordRunTime(now, now - run.startedAt);
+		if (value === COMMITTED) this.onRecorded(run);
+		else if (run.leaseGone) this.claimer.claimed.delete(run);
+		else if (run.stepError) this.#reportStepError(run);
+		else if (failed) this.#reportError(run, validateOutcome(run, value));
+		else this.results.complete(run, value);
+		return value === COMMITTED || !(failed || run.leaseGone || run.stepError);
+	}
+
+	#reportStepError(run: JobRun): void {
+		const text = errorText(run.stepError);
+		this.#logFailure(run, text, { err: run.stepError });
+		this.results.fail(run, text, { retry: false });
+	}
+
+	#reportError(run: JobRun, error: unknown): void {
+		const isExplicit = error instanceof RetryIn || error instanceof Discard;
+		if (error instanceof Snooze) {
+			const reason = error.reason ? joinTruncated([error.reason]) : null;
+			this.results.release(run, error.delay, reason, coolDownOperation(run, error));
+			if (run.queue.pendingCoolDowns > 0) this.releaseWaiting([run.queue]);
+		} else if (run.abortReason === 'cancelled') {
+			this.results.fail(run, 'cancelled');
+		} else if (run.abortReason === 'stop') {
+			this.results.release(run, '0', 'the worker has stopped');
+		} else if (run.presumedLost && !isExplicit) {
+			this.results.release(run, '0', LEASE_NOT_RENEWED);
+		} else {
+			const text = errorText(error);
+			this.#logFailure(run, text, isExplicit ? {} : { err: error });
+			this.results.fail(
+				run,
+				text,
+				planRetry(this.findDefinition(run)!, run, error, this.#log),
+			);
+		}
+	}
+
+	#logFailure(run: JobRun, text: string, fields: LogFields): void {
+		const failed = `failed on attempt ${run.attempt} of ${run.maxAttempts}`;
+		this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)[0]}`, fields);
+	}
+
+	// Passes the slot to the next job in the group lease, or frees it.
+	#advanceSlot(run: JobRun, completed: boolean): void {
+		run.finished = true;
+		if (run.nextInGroup) {
+			if (completed && this.#canContinueGroup(run)) {
+				this.#start(run.nextInGroup);
+				return;
+			}
+			this.#release(run.nextInGroup);
+		}
+		this.#freeSlot(run.queue);
+	}
+
+	#freeSlot(slots: QueueSlots<JobRun>): void {
+		slots.busy--;
+		this.#fillSlots(slots);
+	}
+
+	// Called once the server has recorded the job's outcome.
+	onRecorded(run: JobRun): void {
+		this.claimer.claimed.delete(run);
+		if (this.stopping || this.claimer.claimed.size === 0) this.claimer.wake();
+	}
+
+	onCaughtUp() {
+		this.claimer.wake();
+	}
+
+	// Aborts handlers whose leases have expired according to the local clock.
+	abortExpired(now: number): void {
+		for (const run of this.running) {
+			if (now <= run.leaseExpiresAt || now >= run.deadline) continue;
+			if (run.abortReason !== null || run.leaseGone) continue;
+			this.#log.job('warn', run, `was aborted because ${LEASE_NOT_RENEWED}`);
+			run.presumeLost();
+		}
+	}
+
+	// The server has reported that the lease is lost, so the handler's outcome will be ignored.
+	onLeaseLost(run: JobRun): void {
+		this.claimer.claimed.delete(run);
+		if (run.leaseGone) return;
+		if (performance.now() >= run.deadline) {
+			// The server detected the timeout before our timer fired.
+			this.#log.job('warn', run, run.timeoutMessage());
+			run.abort('timeout');
+		} else {
+			this.lostLeases++;
+			this.#log.job(
+				'warn',
+				run,
+				'lost its lease, so its result is discarded. Was the event loop blocked, or the ' +
+					'database unreachable?',
+			);
+			run.abort('lost');
+		}
+		run.leaseGone = true;
+	}
+
+	// Releases a job that we have no handler for. Another worker, perhaps running newer code, may
+	// be able to handle it.
+	#releaseUnhandled(run: JobRun): void {
+		const name = run.name ?? '';
+		if (!this.unhandledNames.has(name) && this.unhandledNames.size < MAX_UNHANDLED_NAMES) {
+			this.unhandledNames.add(name);
+			const reason = `no handler for jobs named "${name}"`;
+			this.#log.job(
+				'warn',
+				run,
+				`was released for other workers: ${reason}. Check the job name, or register a ` +
+					'handler with worker.handle()',
+			);
+		}
+		this.results.releaseUnhandled(run);
+	}
+
+	// Releases a job that has not started, along with the rest of its group lease. If the preceding
+	// job failed, the server has already released them, and this call is harmless.
+	#release(run: JobRun, delay = '0', reason: string | null = null): void {
+		run.finished = true;
+		run.leaseGone = true;
+		this.results.release(run, delay, reason);
+		for (let successor = run.nextInGroup; successor; successor = successor.nextInGroup)
+			this.claimer.claimed.delete(successor);
+	}
+
+	// Releases all jobs that have not started.
+	releaseWaiting(queues: QueueSlots<JobRun>[]): void {
+		for (const slots of queues) {
+			for (const run of slots.takeAll()) this.#release(run);
+			if (!this.stopping && !slots.closed) continue;
+			for (const chunk of slots.openChunks) {
+				clearTimeout(chunk.timer);
+				for (const [run] of chunk.leases) this.#release(run);
+				slots.busy--;
+			}
+			slots.openChunks.clear();
+		}
+	}
+
+	// Releases prefetched jobs that are waiting behind slow jobs, so that other workers can run
+	// them.
+	releaseOverdue(queues: QueueSlots<JobRun>[], now: number): void {
+		const overdue = (slots: QueueSlots<JobRun>) =>
+			slots.waiting > 0 && now - slots.lastStartAt > MAX_SLOT_WAIT_MS;
+		this.releaseWaiting(queues.filter(overdue));
+	}
+
+	// Logs handlers that were aborted before cutoff and are still running. Returns a queue whose
+	// slots are all occupied by such handlers, if there is one.
+	findStuck(cutoff: number): QueueSlots<JobRun> | undefined {
+		let stuckQueue;
+		const counts = new Map<QueueSlots<JobRun>, number>();
+		const isStuck = (run: JobRun) =>
+			run.abortedAt <= cutoff && run.abortReason !== 'stop' && !run.presumedLost;
+		// Caches whether all of a chunk's jobs are stuck.
+		const chunks = new Map<JobChunk<JobRun> | null, boolean>();
+		for (const run of this.running) {
+			if (!isStuck(run)) continue;
+			const hasSlot = !chunks.has(run.chunk);
+			if (run.chunk && hasSlot) chunks.set(run.chunk, run.chunk.runs.every(isStuck));
+			if (chunks.get(run.chunk) === false) continue;
+			if (!this.stuck.has(run)) {
+				const reason = `its handler did not stop when aborted (${run.abortReason})`;
+				this.#log.job('error', run, `is stuck: ${reason}`);
+			}
+			this.stuck.add(run);
+			if (!hasSlot) continue;
+			counts.set(run.queue, (counts.get(run.queue) ?? 0) + 1);
+			if (counts.get(run.queue) === run.queue.limit) stuckQueue = run.queue;
+		}
+		return stuckQueue;
+	}
+
+	abort(reason: AbortReason): void {
+		for (const run of this.running) run.abort(reason);
+	}
+
+	// Abandons the handlers that are still running, and waits until their jobs have been released.
+	async releaseRunning() {
+		const runs = [...this.running].filter((run) => !run.leaseGone);
+		for (const run of runs) {
+			run.leaseGone = true;
+			const seconds = Math.round(run.leaseDuration / 1000);
+			this.#log.job(
+				'error',
+				run,
+				`did not stop before shutdown and will run again in ${seconds} s`,
+			);
+		}
+		if (runs.length > 0) await this.results.releaseRunning(runs);
+	}
+}
