@@ -7,10 +7,12 @@ export {
 	type BatchMember,
 	type MemberState,
 } from './client/batches';
-export { defineJob, signal, type SignalStatus } from './client/define';
+export { defineJob, signal, type SignalStatus } from './client/enqueue';
 export { follow, type LogLine } from './client/follow';
 export { pauseGroup, resumeGroup, unblockGroup } from './client/groups';
 export type { Failure, JobInfo, JobState } from './client/job-info';
+export { listWorkers, type WorkerInfo, type WorkerState } from './client/list-workers';
+export type { Logger } from './client/logger';
 export {
 	alterJob,
 	cancel,
@@ -29,9 +31,7 @@ export {
 	type Explanation,
 	type ListJobsOptions,
 	type RetryDeadJobsOptions,
-} from './client/jobs';
-export { listWorkers, type WorkerInfo, type WorkerState } from './client/list-workers';
-export type { Logger } from './client/log';
+} from './client/manage-jobs';
 export { queryJobs, type JobQuery, type JobQueryResult } from './client/query-jobs';
 export type { QueueOptions, QueueSettings } from './client/queue-settings';
 export {
@@ -50,8 +50,8 @@ export {
 export { listSchedules, unschedule, type ScheduleInfo } from './client/schedules';
 export { shardOf } from './client/shards';
 export { subscribe, type Event, type EventName, type QueueEvent } from './client/subscribe';
-export { dashboard, dashboardFetch, type FetchType } from './dashboard/dashboard';
-export type { DashboardOptions, DashboardUser } from './dashboard/dashboard-mount';
+export { dashboard, dashboardFetch, type FetchType } from './dashboard/adapters';
+export type { DashboardOptions, DashboardUser } from './dashboard/mount';
 export type { Begin, Connection, Database, Pool } from './db/database';
 export type { Jsonified } from './db/jsonified';
 export type { Interval, Unchecked } from './db/types';
@@ -75,10 +75,10 @@ export {
 	type Child,
 	type Outcome,
 } from './job/outcomes';
-export { enqueued, runAll } from './testing/testing';
+export { enqueued, runAll } from './testing/helpers';
 export type { Health } from './worker/health';
-export { serveHandler } from './worker/subprocess/child';
-export { inSubprocess } from './worker/subprocess/processes';
+export { serveHandler } from './worker/subprocess/main';
+export { inSubprocess } from './worker/subprocess/pool';
 export { Worker } from './worker/worker';
 export type { WorkerOptions } from './worker/worker-options';
 

@@ -10,8 +10,8 @@ const execFile = require('util').promisify(require('child_process').execFile);
 const esbuild = require('esbuild');
 const ts = require('typescript');
 const jobq = require('..');
-const { JobRun } = require('../dist/worker/run');
-const { WorkerJob } = require('../dist/worker/worker-job');
+const { JobRun } = require('../dist/worker/claimed-job');
+const { WorkerJob } = require('../dist/worker/in-process-job');
 const { url, sql, queue, verify } = require('./support');
 
 const root = path.join(__dirname, '..');

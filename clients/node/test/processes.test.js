@@ -9,7 +9,7 @@ const path = require('path');
 const { spawn } = require('child_process');
 const execFile = require('util').promisify(require('child_process').execFile);
 const { defineJob, Worker, inSubprocess, runAll, signal } = require('..');
-const { WITH_PROCESS, NOT_STARTED } = require('../dist/worker/subprocess/processes');
+const { WITH_PROCESS, NOT_STARTED } = require('../dist/worker/subprocess/pool');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };

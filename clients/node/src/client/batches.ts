@@ -1,4 +1,4 @@
-// Closes and inspects batches. They are opened through a job definition, in define.ts.
+// Closes and inspects batches. They are opened through a job definition, in enqueue.ts.
 
 import { checkConnection, queryRows, queryValue, type Connection } from '../db/database';
 import { parse } from '../db/json';

@@ -1,8 +1,8 @@
 // Streams job logs.
 
+import { checkOptions } from '../db/check-options';
 import { checkConnection, type Connection, type SqlValue } from '../db/database';
 import { parse } from '../db/json';
-import { checkOptions } from '../db/option-names';
 import { pollShared } from '../db/shared-query';
 import type { Unchecked } from '../db/types';
 import { checkSignal } from '../db/values';

@@ -1,7 +1,7 @@
 // Manages groups, on the caller's connection and in its transaction.
 
 import { checkConnection, queryRows, type Connection } from '../db/database';
-import { defineOptions, appendNamedArguments } from '../db/options';
+import { defineOptions, appendNamedArguments } from '../db/sql-arguments';
 import { textParam } from '../db/values';
 import { IF_QUEUE_EXISTS, queryCreatingQueue } from './queues';
 

@@ -1,8 +1,8 @@
 // Lists the workers that the server knows about.
 
+import { checkOptions } from '../db/check-options';
 import { checkConnection, queryRows, type Connection } from '../db/database';
 import { parse } from '../db/json';
-import { checkOptions } from '../db/option-names';
 import { toDate, textParam } from '../db/values';
 
 /**

@@ -1,8 +1,8 @@
 // Queries jobs across queues, with an offset and a total, for an application's admin page.
 
+import { checkOptions } from '../db/check-options';
 import { arrayLiteral, checkConnection, queryRows, type Connection } from '../db/database';
 import { parse } from '../db/json';
-import { checkOptions } from '../db/option-names';
 import { arrayConverter, booleanParam, checkChoice, throwInvalid, textParam } from '../db/values';
 import {
 	ERROR_KIND_COLUMN,

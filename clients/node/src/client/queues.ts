@@ -3,6 +3,7 @@
 // Queues are created on demand, so a missing queue looks empty to a role that may create it. The
 // statements check for that case themselves, because a server error would abort the transaction.
 
+import { checkObject } from '../db/check-options';
 import {
 	checkConnection,
 	queryRows,
@@ -11,13 +12,12 @@ import {
 	type Connection,
 	type SqlValue,
 } from '../db/database';
-import { checkObject } from '../db/option-names';
 import {
 	QUEUE_OPTIONS,
 	defineOptions,
 	appendNamedArguments,
 	rejectNullOptions,
-} from '../db/options';
+} from '../db/sql-arguments';
 import { textParam } from '../db/values';
 import type { QueueOptions, QueueSettings } from './queue-settings';
 

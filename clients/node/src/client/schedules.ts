@@ -1,8 +1,8 @@
-// Lists and removes schedules. They are created through a job definition, in define.ts.
+// Lists and removes schedules. They are created through a job definition, in enqueue.ts.
 
+import { checkOptions } from '../db/check-options';
 import { checkConnection, queryRows, queryValue, type Connection } from '../db/database';
 import { parse } from '../db/json';
-import { checkOptions } from '../db/option-names';
 import type { Unchecked } from '../db/types';
 import { textParam, toDate } from '../db/values';
 

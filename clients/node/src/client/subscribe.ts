@@ -2,9 +2,9 @@
 // can't detect events that were missed while disconnected.
 
 import { inspect } from 'util';
+import { checkOptions } from '../db/check-options';
 import { checkConnection, type Connection, type SqlValue } from '../db/database';
 import { parse } from '../db/json';
-import { checkOptions } from '../db/option-names';
 import { pollShared } from '../db/shared-query';
 import type { Unchecked } from '../db/types';
 import { checkSignal, throwInvalid, textParam } from '../db/values';

@@ -1,4 +1,5 @@
-// The type of a value after jobq has stored it as JSON. It mirrors json.ts and resolve-result.ts.
+// The type of a value after jobq has stored it as JSON. It mirrors json.ts and
+// job/resolve-result.ts.
 
 type JsonValue = string | number | boolean | null | JsonValue[] | { [key: string]: JsonValue };
 

@@ -1,4 +1,4 @@
-// The public types of a job definition. define.ts implements them.
+// The public types of a job definition. client/enqueue.ts implements them.
 
 import type { Connection } from '../db/database';
 import type { Unchecked } from '../db/types';

@@ -1,8 +1,8 @@
 // Enforces the rules for suspending a job, in workers, child processes and perform().
 
 import { setImmediate as nextTurn } from 'timers/promises';
+import { checkOptions } from '../db/check-options';
 import type { SqlValue } from '../db/database';
-import { checkOptions } from '../db/option-names';
 import type { Awaitable, Interval } from '../db/types';
 import {
 	throwInvalid,

@@ -1,6 +1,6 @@
 // Runs jobs one at a time inside a test's transaction.
 
-import { WorkerLog } from '../client/log';
+import { WorkerLog } from '../client/logger';
 import { requireHandler } from '../client/perform';
 import { queryRows, arrayLiteral, sqlstate, type Connection, type SqlValue } from '../db/database';
 import type { ClaimResponse } from '../db/dequeue';
@@ -12,18 +12,18 @@ import type { InternalDefinition } from '../job/handlers';
 import { runJobMiddleware } from '../job/middleware';
 import { Snooze, Discard, RetryIn, LeaseEnded, validateOutcome } from '../job/outcomes';
 import { resolveResult } from '../job/resolve-result';
+import { inBaseContext } from '../worker/async-context';
 import { planRetry, logInvalidRetryDelay } from '../worker/backoff';
-import { inBaseContext } from '../worker/context';
+import { JobRun } from '../worker/claimed-job';
 import { HandlerRegistry } from '../worker/handler-registry';
+import { WorkerJob, type JobWriter } from '../worker/in-process-job';
 import {
 	buildStatement,
 	coolDownOperation,
 	type Operation,
 	type OperationResponse,
 } from '../worker/operations';
-import { JobRun } from '../worker/run';
 import { takeLog } from '../worker/updates';
-import { WorkerJob, type JobWriter } from '../worker/worker-job';
 
 const JOB_PARAMS = '$1::text::bigint, $2::text::bigint';
 const CLAIM_SQL = `SELECT jobq._dequeue_any($1::text::text[], 1, '1 hour', 'runAll', NULL, NULL,

@@ -1,11 +1,11 @@
 // Chooses the delay before a failed job is retried.
 
 import { types } from 'util';
-import type { WorkerLog } from '../client/log';
+import type { WorkerLog } from '../client/logger';
 import { intervalParam } from '../db/values';
 import type { Registration } from '../job/handlers';
 import { Discard, RetryIn, throwIfOutcome } from '../job/outcomes';
-import type { JobRun } from './run';
+import type { JobRun } from './claimed-job';
 
 interface RetryPlan {
 	retry: boolean;

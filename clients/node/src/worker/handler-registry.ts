@@ -2,7 +2,7 @@
 
 import type { MaybeObject } from '../db/types';
 import type { Registration } from '../job/handlers';
-import type { JobRun } from './run';
+import type { JobRun } from './claimed-job';
 
 // Returns whether this is a dead-letter job, whose jobq_origin header refers to another job in
 // another queue. A redriven job has that header too, but it refers to the job itself.

@@ -1,6 +1,6 @@
 // Stops a worker when its queues are empty, or it reaches its job or memory limit.
 
-import type { WorkerLog } from '../client/log';
+import type { WorkerLog } from '../client/logger';
 import type { WorkerOptions } from './worker-options';
 
 // Key for the job property that passes the worker's maxMemory to inSubprocess(). The symbol is

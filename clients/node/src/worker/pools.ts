@@ -1,6 +1,6 @@
 // Tracks the pools of transactional handlers. Each running job holds one connection.
 
-import type { WorkerLog } from '../client/log';
+import type { WorkerLog } from '../client/logger';
 import type { TransactionSource } from '../job/handlers';
 import type { QueueSlots } from './slots';
 

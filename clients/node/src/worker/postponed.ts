@@ -3,8 +3,8 @@
 // All of a worker's jobs share one connection for updates, so no call may wait long for a lock.
 
 import { setTimeout } from 'timers';
+import type { JobRun } from './claimed-job';
 import type { Operation } from './operations';
-import type { JobRun } from './run';
 
 export interface PostponedLease {
 	key: string;

@@ -2,7 +2,7 @@
 
 import { AsyncResource } from 'async_hooks';
 import { setImmediate, setTimeout, clearTimeout } from 'timers';
-import type { WorkerLog, LogFields } from '../client/log';
+import type { WorkerLog, LogFields } from '../client/logger';
 import { errorText, joinTruncated } from '../job/error-text';
 import type { Handler, HandlerFunction, Registration } from '../job/handlers';
 import type { AbortReason } from '../job/job';
@@ -12,15 +12,15 @@ import { resolveResult, isPromise } from '../job/resolve-result';
 import { withJobSpan } from '../job/tracing';
 import { planRetry } from './backoff';
 import { JobChunk } from './chunk';
+import type { JobRun } from './claimed-job';
 import type { Claimer } from './claims';
 import type { HandlerRegistry } from './handler-registry';
+import { WorkerJob } from './in-process-job';
 import { coolDownOperation } from './operations';
 import type { ResultWriter } from './results';
-import type { JobRun } from './run';
 import type { QueueSlots } from './slots';
-import { WITH_PROCESS, NOT_STARTED, type ProcessHandler } from './subprocess/processes';
+import { WITH_PROCESS, NOT_STARTED, type ProcessHandler } from './subprocess/pool';
 import { PoolClosedError, runInTransaction } from './transaction';
-import { WorkerJob } from './worker-job';
 
 const LEASE_NOT_RENEWED = 'its lease could not be renewed in time';
 const MAX_IMMEDIATE_STARTS = 16; // claims up to this size start their jobs synchronously

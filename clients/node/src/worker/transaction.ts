@@ -6,11 +6,11 @@ import { setImmediate as nextTurn } from 'timers/promises';
 import { isPostgresJs, queryRows, sqlstate, type Connection, type SqlValue } from '../db/database';
 import type { TransactionSource } from '../job/handlers';
 import { Discard, LeaseEnded } from '../job/outcomes';
+import type { JobRun } from './claimed-job';
+import type { JobWriter } from './in-process-job';
 import { STEP_ACTIONS, buildStatement, type Operation, type OperationResponse } from './operations';
 import type { ResultWriter } from './results';
-import type { JobRun } from './run';
 import { takeLog } from './updates';
-import type { JobWriter } from './worker-job';
 
 type TransactionHandler = (tx: Connection, writer: JobWriter) => unknown;
 type HandlerStatus = 'completed' | 'suspended' | 'deferred';

@@ -4,11 +4,11 @@
 // outage, they accumulate in a bounded buffer.
 
 import { setTimeout, clearTimeout } from 'timers';
-import type { WorkerLog } from '../client/log';
+import type { WorkerLog } from '../client/logger';
 import { describeError } from '../db/hints';
 import * as json from '../db/json';
+import type { JobRun } from './claimed-job';
 import type { Operation } from './operations';
-import type { JobRun } from './run';
 
 export type BufferedUpdate = Operation<'update'>;
 

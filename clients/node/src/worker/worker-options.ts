@@ -1,8 +1,8 @@
 // The options of a worker and its handlers, and their validation.
 
-import type { Logger } from '../client/log';
+import type { Logger } from '../client/logger';
+import { checkOptions } from '../db/check-options';
 import { isConnection, type Database } from '../db/database';
-import { checkOptions } from '../db/option-names';
 import { booleanParam, checkChoice, integerParam, throwInvalid, textParam } from '../db/values';
 import type { JobMiddleware } from '../job/middleware';
 

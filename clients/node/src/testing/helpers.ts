@@ -1,7 +1,8 @@
 // Test helpers that inspect enqueued jobs, run them, and advance jobq's clock.
 
-import { WorkerLog, type LogFields } from '../client/log';
+import { WorkerLog, type LogFields } from '../client/logger';
 import { requireHandler } from '../client/perform';
+import { checkOptions } from '../db/check-options';
 import { Connection as WorkerConnection } from '../db/connection';
 import {
 	checkConnection,
@@ -15,7 +16,6 @@ import {
 } from '../db/database';
 import * as json from '../db/json';
 import type { Jsonified } from '../db/jsonified';
-import { checkOptions } from '../db/option-names';
 import type { Interval } from '../db/types';
 import { intervalParam, throwInvalid } from '../db/values';
 import type { Definition } from '../job/definition';

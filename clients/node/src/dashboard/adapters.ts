@@ -3,7 +3,7 @@
 import type { IncomingMessage, ServerResponse } from 'http';
 import type { Pool } from '../db/database';
 import type { Unchecked } from '../db/types';
-import { HttpError, DashboardMount, type DashboardOptions } from './dashboard-mount';
+import { HttpError, DashboardMount, type DashboardOptions } from './mount';
 
 /** The global `Request` or `Response` type, if your TypeScript configuration declares it. */
 export type FetchType<Name extends 'Request' | 'Response'> =

@@ -1,8 +1,8 @@
 // Converts API options to SQL function arguments.
 
+import { checkObject, unknownOptionError } from './check-options';
 import type { SqlValue } from './database';
 import { stringify, ensureStorable } from './json';
-import { checkObject, unknownOptionError } from './option-names';
 import {
 	throwInvalid,
 	textParam,

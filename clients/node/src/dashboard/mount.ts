@@ -2,11 +2,11 @@
 // from the extension, and tools/web/README.md describes the protocol.
 
 import type { DatabaseError } from 'pg';
-import { WorkerLog, type Logger } from '../client/log';
-import { checkOptions } from '../db/option-names';
+import { WorkerLog, type Logger } from '../client/logger';
+import { checkOptions } from '../db/check-options';
 import { throwInvalid } from '../db/values';
 import { errorText } from '../job/error-text';
-import { DashboardPool, withTimeout, type Query } from './dashboard-pool';
+import { DashboardPool, withTimeout, type Query } from './pool';
 
 const PROTOCOL_VERSION = 1;
 const MAX_BODY_BYTES = 1024 * 1024;

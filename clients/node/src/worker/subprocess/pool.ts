@@ -1,4 +1,4 @@
-// Runs handlers in child processes (see child.ts), one job at a time in each.
+// Runs handlers in child processes (see main.ts), one job at a time in each.
 //
 // The worker keeps the connections and leases. A handler can therefore block its event loop or
 // crash without affecting other jobs, and can be killed if it ignores an abort.
@@ -12,13 +12,14 @@ import { serialize, deserialize } from 'v8';
 import * as json from '../../db/json';
 import type { MaybeObject, Resolvers, Unchecked } from '../../db/types';
 import { throwInvalid } from '../../db/values';
-import { HAS_STEP, AWAIT_CHILDREN, type ParentJob } from '../../job/children';
+import { HAS_STEP, AWAIT_CHILDREN, type ParentJob } from '../../job/child-jobs';
 import type { HandlerFunction } from '../../job/handlers';
 import type { Job, AbortReason } from '../../job/job';
 import { Snooze } from '../../job/outcomes';
 import { unserializableValue } from '../../job/step-result';
 import { MAX_MEMORY } from '../limits';
-import { CHILD_PROCESS_ARG } from './child';
+import { serializeError, deserializeError } from './error-serialization';
+import { CHILD_PROCESS_ARG } from './main';
 import {
 	JOB_FIELDS,
 	type ChildMessage,
@@ -27,8 +28,7 @@ import {
 	type RemoteJob,
 	type TaggedMessage,
 	type WorkerMessage,
-} from './child-protocol';
-import { serializeError, deserializeError } from './error-serialization';
+} from './protocol';
 import { CHILD_STDIO, WATCHDOG_FD, EXIT_TIMEOUT_MS } from './watchdog';
 
 // How long after an abort we send SIGKILL. This is shorter than the worker's ABORT_GRACE_MS.

@@ -1,15 +1,15 @@
 // Inspects and manages jobs, on the caller's connection and in its transaction.
 
 import { setTimeout as sleep } from 'timers/promises';
+import { checkObject, checkOptions } from '../db/check-options';
 import { checkConnection, queryRows, queryValue, type Connection } from '../db/database';
 import { parse, serializePayload, ensureStorable } from '../db/json';
-import { checkObject, checkOptions } from '../db/option-names';
 import {
 	defineOptions,
 	appendNamedArguments,
 	rejectNullOptions,
 	type OptionTable,
-} from '../db/options';
+} from '../db/sql-arguments';
 import {
 	checkChoice,
 	throwInvalid,

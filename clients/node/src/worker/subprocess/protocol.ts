@@ -1,4 +1,4 @@
-// The messages between a worker (processes.ts) and its child processes (child.ts).
+// The messages between a worker (pool.ts) and its child processes (main.ts).
 //
 // Other code can use the same channel, as node --watch does, so every message carries the child's
 // random ID in the property jobq.

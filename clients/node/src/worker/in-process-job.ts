@@ -4,7 +4,7 @@ import * as json from '../db/json';
 import type { Jsonified } from '../db/jsonified';
 import type { Unchecked } from '../db/types';
 import { CHECKPOINT_STEP, serializeCheckpoint } from '../job/checkpoint';
-import { HAS_STEP, AWAIT_CHILDREN, runMany, type ParentJob } from '../job/children';
+import { HAS_STEP, AWAIT_CHILDREN, runMany, type ParentJob } from '../job/child-jobs';
 import type { Definition } from '../job/definition';
 import type { ChildOptions } from '../job/enqueue-options';
 import { LeaseEnded, type Child } from '../job/outcomes';
@@ -12,9 +12,9 @@ import { checkStepArguments, runStep, withUniqueStepName } from '../job/step-nam
 import { storeStep } from '../job/step-result';
 import { UpdateBuffer, serializeLogLine, checkCost } from '../job/update-buffer';
 import { suspendArguments, suspend, type Signal, type SuspendOptions } from '../job/waits';
+import type { JobRun } from './claimed-job';
 import { MAX_MEMORY } from './limits';
 import type { Operation, OperationResponse } from './operations';
-import type { JobRun } from './run';
 
 // Where a job's writes go: the worker's results connection, or a handler's or test's transaction.
 export interface JobWriter {

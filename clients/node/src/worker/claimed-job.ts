@@ -4,8 +4,8 @@ import { RawPayload, type ClaimRow } from '../db/dequeue';
 import * as json from '../db/json';
 import type { AbortReason } from '../job/job';
 import type { UpdateBuffer } from '../job/update-buffer';
+import { inNewContext } from './async-context';
 import type { JobChunk } from './chunk';
-import { inNewContext } from './context';
 import type { QueueSlots } from './slots';
 
 export class JobRun {
