@@ -80,6 +80,18 @@ lint_js()
 	exit "${PIPESTATUS[0]}"
 )
 
+# Skipped on older versions of Node.js, such as Debian 12's, where dependency-cruiser doesn't start.
+lint_node_layers()
+{
+	if ! printf '%s\n' v20.12 "$(node --version)" | sort -C -V; then
+		echo 'note: skipped: checking the layers of clients/node requires Node.js 20.12'
+		return
+	fi
+	install_npm "${node_modules%/*}" scripts/lint &&
+		env -C clients/node "$node_modules/.bin/depcruise" --output-type err-long \
+			--config ../../scripts/lint/dependency-cruiser.config.js src
+}
+
 # install_golangci DIRECTORY: prefers conda-forge's binary, because building it takes minutes.
 install_golangci()
 {
@@ -154,6 +166,7 @@ check 'Python format (ruff)' "$venv/bin/ruff" format --check --output-format=con
 check 'Python (ruff)' "$venv/bin/ruff" check --output-format=concise "${python_files[@]}"
 check 'JavaScript, TypeScript and CSS format (Prettier)' js_format --check
 check 'JavaScript and TypeScript (ESLint)' lint_js
+check 'Node.js layers and import cycles (dependency-cruiser)' lint_node_layers
 for module in clients/go clients/go/test test/docs/prelude tools/run; do
 	check "Go in $module (golangci-lint)" lint_go $module
 done
