@@ -6,10 +6,12 @@
 'use strict';
 
 const { readFileSync } = require('node:fs');
+const { join } = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
 const pg = require('pg');
 const { defineJob, Worker } = require('jobq');
-const { Connection } = require('jobq/dist/db/connection');
+// The package doesn't export its internals, so load this one by its file name.
+const { Connection } = require(join(require.resolve('jobq'), '../db/connection'));
 
 const WARM_UP = 5; // seconds
 const WAITING = `SELECT count(*)::int FROM pg_stat_activity

@@ -4,6 +4,7 @@
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const fs = require('fs');
+const { createRequire } = require('module');
 const os = require('os');
 const path = require('path');
 const execFile = require('util').promisify(require('child_process').execFile);
@@ -143,6 +144,13 @@ test('a default import works after TypeScript has compiled it to CommonJS', asyn
 	const source = "import jobq from 'jobq'; export const { Worker } = jobq;";
 	fs.writeFileSync(file, ts.transpile(source, { module: ts.ModuleKind.CommonJS }));
 	assert.equal(typeof require(file).Worker, 'function');
+});
+
+test('only the entry point and package.json can be imported', async (t) => {
+	const load = createRequire(path.join(await install(t), 'main.js'));
+	assert.equal(typeof load('jobq').Worker, 'function');
+	assert.equal(load('jobq/package.json').name, 'jobq-client');
+	assert.throws(() => load('jobq/dist/db/json.js'), { code: 'ERR_PACKAGE_PATH_NOT_EXPORTED' });
 });
 
 test('the type declarations compile without @types/pg or @types/node', async (t) => {
