@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Protocol, TypeVar, Unpack, o
 from .._checks import as_list, check_function, check_options, check_type, validate_keywords
 from .._db import drivers
 from .._db.drivers import QueryPlan, Rows
+from .._db.json import to_jsonb
 from .._text import UnreadableJson
 from ..errors import raise_if_outcome
 from . import bulk as _bulk
@@ -21,7 +22,7 @@ from .actions import CHECKPOINT_STEP
 from .calls import IF_QUEUE_EXISTS
 from .job import Job
 from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from .payload import PayloadCodec, get_parameters, to_jsonb
+from .payload import PayloadCodec, get_parameters
 from .pools import PoolInfo
 from .producer import (
     AsyncConnection,

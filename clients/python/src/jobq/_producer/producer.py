@@ -10,9 +10,9 @@ from typing import Any, Protocol, TypedDict, overload
 
 from .. import _text
 from .._db import drivers
+from .._db.json import to_jsonb
 from .._literals import AfterDead, Missed, OnConflict, OnExisting, Overlap, SignalStatus
 from .._text import Interval
-from .payload import to_jsonb
 
 Time = datetime.datetime | str
 """A point in time: a `datetime`, or a string that PostgreSQL accepts as a timestamp."""

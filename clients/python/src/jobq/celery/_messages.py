@@ -12,8 +12,8 @@ from kombu.utils import json as kombu_json
 
 from .. import _text
 from .._db.drivers import QueryPlan
+from .._db.json import pack, unpack
 from .._producer.definition import send_jobs
-from .._producer.payload import pack, unpack
 from .._producer.producer import parse_job_id
 from .._producer.queues import QueueOptions
 from . import _json_body

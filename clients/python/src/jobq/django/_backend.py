@@ -20,8 +20,8 @@ from django.utils.module_loading import import_string
 
 from .._checks import option_hint
 from .._db import drivers
+from .._db.json import pack, to_jsonb, unpack
 from .._producer import middleware as _middleware
-from .._producer import payload as _payload
 from .._producer.definition import send_jobs
 from .._producer.jobs import JobInfo, get_job
 from .._producer.middleware import NewJob
@@ -156,7 +156,7 @@ class Backend(_interface.BaseTaskBackend):
         for name in ("group_key", "unique_key"):
             if key := getattr(task, name, None):
                 options[name] = key(*args, **kwargs)
-        job = NewJob(task.module_path, task.queue_name, _payload.pack(call), headers)
+        job = NewJob(task.module_path, task.queue_name, pack(call), headers)
         job_id = drivers.run_plan(connections[self.database], self._send(job, options))
         if options.get("unique_key") is not None:  # job_id may refer to an existing job
             result = self.get_result(str(job_id))
@@ -183,7 +183,7 @@ class Backend(_interface.BaseTaskBackend):
         if chain:  # middleware must not mutate the arguments in the caller's TaskResult
             job.payload = copy.deepcopy(job.payload)
         with _middleware.run_enqueue_middleware(chain, [job]):
-            texts, headers = [_payload.to_jsonb(job.payload, "payload")], [job.headers]
+            texts, headers = [to_jsonb(job.payload, "payload")], [job.headers]
             plan = send_jobs(
                 "enqueue", queue, self.new_queue_options, texts, headers, options, parse_job_id
             )
@@ -223,7 +223,7 @@ class Backend(_interface.BaseTaskBackend):
 
     def to_task_result(self, job: JobInfo, payload: Any) -> TaskResult:
         """Internal: converts a job to a `TaskResult`. Raises the same errors as `import_task`."""
-        call = _payload.unpack(payload)
+        call = unpack(payload)
         call = call if isinstance(call, dict) else {}
         times = (job.headers or {}).get("django", {})
         priority = DEFAULT_PRIORITY - (DEFAULT_PRIORITY if job.priority is None else job.priority)
@@ -259,7 +259,7 @@ class Backend(_interface.BaseTaskBackend):
             worker_ids=[worker or "" for worker, _ in attempts],
         )
         # Django has no public way to set the return value. Its built-in backends also do this.
-        object.__setattr__(result, "_return_value", _payload.unpack(job.result))
+        object.__setattr__(result, "_return_value", unpack(job.result))
         return result
 
     def check(self, **kwargs: Any) -> Iterator[checks.CheckMessage]:

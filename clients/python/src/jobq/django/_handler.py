@@ -21,7 +21,7 @@ from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
-from .._producer import payload as _payload
+from .._db.json import pack
 from .._producer.actions import Action
 from .._producer.definition import Definition
 from .._producer.job import Job
@@ -186,7 +186,7 @@ class _TaskAttempt:
         expects.
         """
         try:
-            packed = _payload.pack(normalize_json(value))
+            packed = pack(normalize_json(value))
         except (TypeError, ValueError) as error:
             raise TypeError(f"the return value is not JSON serializable: {error}") from error
         text = json.dumps(packed)

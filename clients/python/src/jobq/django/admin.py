@@ -12,7 +12,7 @@ from django.http import Http404
 from django.template.response import TemplateResponse
 from django.urls import path
 
-from .._producer import payload
+from .._db.json import unpack
 from .._producer.jobs import get_job
 from ._backend import Backend
 from ._interface import task_backends
@@ -37,7 +37,7 @@ def _databases() -> list[str]:
 
 
 def _pretty_json(stored: Any) -> str:
-    return json.dumps(payload.unpack(stored), indent=2, ensure_ascii=False)
+    return json.dumps(unpack(stored), indent=2, ensure_ascii=False)
 
 
 @admin.register(Job)

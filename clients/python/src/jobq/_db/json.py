@@ -1,0 +1,82 @@
+"""Encodes values for jsonb, which rejects or alters some valid JSON."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Callable
+from typing import Any
+
+from .. import _text
+
+# Captures the escapes that jsonb rejects: NUL and lone surrogates. The first two alternatives skip
+# over escaped backslashes and valid surrogate pairs.
+_ESCAPE_PATTERN = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
+_NUL_OR_SURROGATE = re.compile(r"[\0\ud800-\udfff]")
+
+
+def is_storable(text: str) -> bool:
+    """Whether PostgreSQL accepts this JSON text as jsonb."""
+    return "\\u" not in text or not any(_ESCAPE_PATTERN.findall(text))
+
+
+def to_jsonb(value: object, name: str) -> str:
+    """Serializes a value for jsonb. Raises ValueError with the path to any unstorable string."""
+    text = _text.to_json(value)
+    if not is_storable(text):
+        check_strings(json.loads(text), name)
+    return text
+
+
+def check_strings(value: object, path: str) -> None:
+    if isinstance(value, str):
+        if found := _NUL_OR_SURROGATE.search(value):
+            description = "a NUL character" if found[0] == "\0" else "a lone surrogate"
+            raise ValueError(f"{path} contains {description}, which PostgreSQL cannot store")
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            member = f".{key}" if str(key).isidentifier() else f"[{json.dumps(str(key))}]"
+            check_strings(key, f"the key of {path}{member}")
+            check_strings(item, path + member)
+    elif isinstance(value, list | tuple | set | frozenset):
+        for index, item in enumerate(value):
+            check_strings(item, f"{path}[{index}]")
+
+
+def pack(value: Any, dumps: Callable[[Any], str] = json.dumps) -> Any:
+    """Prepares a value for lossless storage as jsonb.
+
+    If possible, the value is returned as is, so that it stays searchable. If jsonb would alter it,
+    it is serialized and wrapped as {"text": ...}.
+    """
+    text = dumps(value)
+    return (
+        value
+        if is_storable(text) and _survives_jsonb(value) and not _is_text_wrapper(value)
+        else {"text": text}
+    )
+
+
+def unpack(stored: Any, loads: Callable[[str], Any] = json.loads) -> Any:
+    return loads(stored["text"]) if _is_text_wrapper(stored) else stored
+
+
+def _is_text_wrapper(value: Any) -> bool:
+    return isinstance(value, dict) and list(value) == ["text"]
+
+
+def _survives_jsonb(value: Any) -> bool:
+    """Whether the value is unchanged by a round trip through jsonb.
+
+    jsonb sorts keys by length and then bytewise, and supports only finite numbers.
+    """
+    if isinstance(value, dict):
+        keys = [key.encode() for key in value if isinstance(key, str)]
+        is_sorted = len(keys) == len(value) and keys == sorted(keys, key=lambda k: (len(k), k))
+        return is_sorted and all(map(_survives_jsonb, value.values()))
+    if isinstance(value, list):
+        return all(map(_survives_jsonb, value))
+    if isinstance(value, float):
+        return math.isfinite(value)
+    return value is None or isinstance(value, str | int)
