@@ -16,6 +16,7 @@ import pytest
 from conftest import working
 
 import jobq
+from jobq._db.sql_arguments import _SQL_TYPES
 from jobq._producer import producer
 
 NOW = datetime.datetime(2026, 1, 2, 3, 4, tzinfo=datetime.UTC)
@@ -236,7 +237,7 @@ def test_option_types_match_the_sql_function_signatures(db, queue, function, opt
     # enqueue_many has no group_key argument in SQL. The library expands it to group_keys.
     names = set(options.__annotations__) - ({"group_key"} if function == "enqueue_many" else set())
     for name in names:
-        values = name, producer._SQL_TYPES.get(name, "text"), f"jobq.{function}"
+        values = name, _SQL_TYPES.get(name, "text"), f"jobq.{function}"
         assert db.execute(sql, values).fetchone()[0], name
 
 

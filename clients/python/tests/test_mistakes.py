@@ -12,7 +12,7 @@ import pytest
 from conftest import working
 
 import jobq
-from jobq._producer.producer import option_sql_type
+from jobq._db.sql_arguments import option_sql_type
 from jobq._producer.queues import QueueOptions
 from jobq._producer.run import InMemoryWriter, JobRun
 from jobq.testing import run_all

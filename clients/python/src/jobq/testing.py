@@ -16,11 +16,11 @@ import psycopg
 from . import _text
 from ._db import drivers
 from ._db.connection import Url, conninfo
+from ._db.drivers import AsyncConnection
 from ._producer.definition import Definition
 from ._producer.handlers import Definitions
 from ._producer.job import Job
 from ._producer.middleware import build_chain
-from ._producer.producer import AsyncConnection
 from ._producer.run import check_definition
 from ._text import Interval
 from ._worker.inline import run_inline

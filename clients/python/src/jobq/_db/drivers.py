@@ -11,7 +11,7 @@ import inspect
 import re
 import time
 from collections.abc import Awaitable, Callable, Generator, Sequence
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, Protocol, TypeVar
 
 from .connection import Connection
 from .hints import add_hint
@@ -22,6 +22,12 @@ Rows = Sequence[Sequence[Any]]
 # A generator that yields either a statement and its parameters (and is sent the result rows), or a
 # number of seconds to sleep.
 QueryPlan = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
+
+
+class AsyncConnection(Protocol):
+    """An async connection or session."""
+
+    async def execute(self, *args: Any, **kwargs: Any) -> Any: ...
 
 
 @functools.lru_cache(maxsize=1000)

@@ -10,9 +10,9 @@ from typing import Any
 
 from .._db import drivers
 from .._db.drivers import QueryPlan, Rows
+from .._db.values import to_sql_param
 from .._literals import MemberState
 from .calls import from_row, paginate, sync_or_async, sync_or_async_iterator
-from .producer import to_sql_param
 
 PAGE_SIZE = 1000  # members per query
 

@@ -13,8 +13,9 @@ from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overloa
 
 from .._checks import validate_keywords
 from .._db import drivers
-from .._db.drivers import QueryPlan
-from .producer import AsyncConnection, named_arguments, option_sql_type, to_sql_param
+from .._db.drivers import AsyncConnection, QueryPlan
+from .._db.sql_arguments import named_arguments, option_sql_type
+from .._db.values import to_sql_param
 
 A = ParamSpec("A")
 T = TypeVar("T")

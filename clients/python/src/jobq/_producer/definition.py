@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any, Concatenate, Protocol, TypeVar, Unpack, o
 
 from .._checks import as_list, check_function, check_options, check_type, validate_keywords
 from .._db import drivers
-from .._db.drivers import QueryPlan, Rows
+from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.json import to_jsonb
+from .._db.sql_arguments import encode_job_options, non_null_arguments
 from .._text import UnreadableJson
 from ..errors import raise_if_outcome
 from . import bulk as _bulk
@@ -25,16 +26,13 @@ from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from .payload import PayloadCodec, get_parameters
 from .pools import PoolInfo
 from .producer import (
-    AsyncConnection,
     ChildOptions,
     DefaultOptions,
     ManyOptions,
     Options,
     ScheduleOptions,
     build_call,
-    encode_job_options,
     enqueue_statement,
-    non_null_arguments,
     parse_job_id,
     parse_job_ids,
 )

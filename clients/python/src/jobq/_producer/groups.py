@@ -6,8 +6,8 @@ from collections.abc import Awaitable
 from typing import Literal
 
 from .._db import drivers
+from .._db.values import Key, to_sql_param
 from .calls import call_if_queue_exists, sync_or_async
-from .producer import Key, to_sql_param
 from .queues import call_creating_queue
 
 

@@ -20,13 +20,14 @@ from .. import _text
 from .._checks import as_list, check_function
 from .._db.connection import Rows
 from .._db.json import to_jsonb
+from .._db.values import Time
 from .._literals import AbortReason
 from .._text import Interval
 from ..errors import ChildFailed, ServerError, raise_if_outcome, sqlstate
 from . import waits
 from .actions import CHECKPOINT_STEP, Action
 from .error_text import error_text
-from .producer import ChildOptions, Time
+from .producer import ChildOptions
 from .run import BaseDefinition, JobRun, PendingResponse, check_definition
 from .step_names import UsedNames
 from .waits import WaitPlan

@@ -10,10 +10,10 @@ from typing import get_args
 from .._checks import as_list, check_choice
 from .._db import drivers
 from .._db.drivers import QueryPlan
+from .._db.values import to_sql_param
 from .._literals import JobOrder, JobState
 from .calls import sync_or_async
 from .jobs import ERROR_KIND_COLUMN, MAX_PAGE_SIZE, JobInfo, to_job_info
-from .producer import to_sql_param
 
 
 @dataclasses.dataclass(frozen=True)

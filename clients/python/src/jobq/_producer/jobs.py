@@ -11,7 +11,9 @@ from typing import Any, overload
 
 from .._checks import check_choice, check_type
 from .._db import drivers
-from .._db.drivers import QueryPlan, Rows
+from .._db.drivers import AsyncConnection, QueryPlan, Rows
+from .._db.sql_arguments import non_null_arguments
+from .._db.values import Key, Time, to_sql_param
 from .._literals import CancelStatus, DeleteStatus, JobState, ListState
 from .calls import (
     IF_QUEUE_EXISTS,
@@ -24,7 +26,6 @@ from .calls import (
     sync_or_async,
     sync_or_async_iterator,
 )
-from .producer import AsyncConnection, Key, Time, non_null_arguments, to_sql_param
 
 MAX_PAGE_SIZE = 1000  # jobs per jobq.list_jobs() call
 MAX_REDRIVE_JOBS = 1_000_000  # jobs per jobq.redrive() call

@@ -2,28 +2,17 @@
 
 from __future__ import annotations
 
-import datetime
 import json
-import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, Protocol, TypedDict, overload
+from typing import Any, TypedDict, overload
 
-from .. import _text
 from .._db import drivers
+from .._db.drivers import AsyncConnection
 from .._db.json import to_jsonb
+from .._db.sql_arguments import encode_job_options, non_null_arguments
+from .._db.values import Key, Time, to_sql_param
 from .._literals import AfterDead, Missed, OnConflict, OnExisting, Overlap, SignalStatus
 from .._text import Interval
-
-Time = datetime.datetime | str
-"""A point in time: a `datetime`, or a string that PostgreSQL accepts as a timestamp."""
-Key = str | int | uuid.UUID
-"""A group key or unique key. It is stored as text."""
-
-
-class AsyncConnection(Protocol):
-    """An async connection or session."""
-
-    async def execute(self, *args: Any, **kwargs: Any) -> Any: ...
 
 
 class ScheduleOptions(TypedDict, total=False):
@@ -330,99 +319,7 @@ class Options(ChildOptions, total=False):
     """The batch to add the job to, using the ID from `open_batch`."""
 
 
-# The SQL types of the options and columns that are not text.
-_OPTIONS_BY_SQL_TYPE = {
-    "interval": (
-        *("delay", "timeout", "expires_in", "unique_for", "max_delay", "group_lease", "jitter"),
-        *("lease", "backoff_base", "backoff_cap", "rate_interval", "keep_completed", "keep_dead"),
-        *("group_rate_interval", "alert_dead_interval", "oldest_ready_age"),
-    ),
-    "int": (
-        *("priority", "cost", "max_attempts", "concurrency", "group_concurrency", "rate_limit"),
-        *("rate_burst", "group_rate_limit", "max_payload_bytes", "isolate_above", "alert_dead"),
-        "max_jobs",
-    ),
-    "boolean": ("enabled", "notify", "aging", "keep_payload", "keep_steps", "force"),
-    "timestamptz": ("run_at",),
-    "jsonb": ("headers", "payload", "has"),
-    "bigint": ("batch",),
-    "int[]": ("costs",),
-    "bigint[]": ("after", "job_ids"),
-    "text[]": ("group_keys", "unique_keys", "events", "states", "reset"),
-}
-_SQL_TYPES = {name: sql_type for sql_type, names in _OPTIONS_BY_SQL_TYPE.items() for name in names}
-
-
-def option_sql_type(option: str) -> str:
-    return _SQL_TYPES.get(option, "text")
-
-
-def to_sql_param(name: str, value: Any, sql_type: str) -> str:
-    """Formats a value as a text parameter of type `sql_type`, or raises TypeError.
-
-    We validate types here because `str` accepts anything, and a server-side error would abort the
-    caller's transaction.
-    """
-    if sql_type == "jsonb":
-        return to_jsonb(value, name)
-    if sql_type.endswith("[]"):
-        if isinstance(value, Iterable) and not isinstance(value, str):
-            item_label = f"each item in {name}"
-            return _text.array_literal(
-                v if v is None else to_sql_param(item_label, v, sql_type[:-2]) for v in value
-            )
-    elif sql_type == "text":
-        if isinstance(value, str) and "\0" in value:
-            raise ValueError(f"{name} cannot contain a NUL character")
-        if isinstance(value, Key):
-            return str(value)
-    elif sql_type in ("int", "bigint"):
-        if (text := str(value)).removeprefix("-").isdigit():
-            return text
-    elif sql_type == "interval":
-        if isinstance(value, Interval):
-            return _text.interval(value)
-        if name == "delay" and isinstance(value, datetime.datetime):
-            raise TypeError(
-                "delay must be a duration, not a datetime: use run_at to run a job at a specific"
-                " time"
-            )
-    elif sql_type == "timestamptz":
-        if isinstance(value, Time):
-            return _text.timestamp(value)
-    elif isinstance(value, bool):
-        return str(value)
-    raise TypeError(f"{name} must be {_TYPE_DESCRIPTIONS.get(sql_type, 'a list')}, not {value!r}")
-
-
-_TYPE_DESCRIPTIONS = {
-    "text": "a str, an int or a UUID",
-    "int": "an integer",
-    "bigint": "an integer",
-    "interval": "an interval such as '5 min', or a timedelta",
-    "timestamptz": "a datetime or a str",
-    "boolean": "True or False",
-}
-
-
 _JSONB_PARAM = "CAST({} AS text)::jsonb"
-
-
-def _placeholder(option: str) -> str:
-    return f"CAST({{}} AS text)::{option_sql_type(option)}"
-
-
-def non_null_arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
-    """Like `named_arguments`, but omits the options that are None."""
-    return named_arguments({name: value for name, value in options.items() if value is not None})
-
-
-def named_arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
-    """Returns SQL named arguments with `{}` placeholders, and the matching parameters."""
-    sql = "".join(f", {name} => {_placeholder(name)}" for name in options)
-    return sql, [
-        to_sql_param(name, value, option_sql_type(name)) for name, value in options.items()
-    ]
 
 
 def build_call(
@@ -436,15 +333,6 @@ def build_call(
         payload,
         *values,
     ]
-
-
-def encode_job_options(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Encodes a job's options as the JSON object that `jobq._enqueue` and `jobq.spawn` expect."""
-    return {
-        name: value if name == "headers" else to_sql_param(name, value, option_sql_type(name))
-        for name, value in options.items()
-        if value is not None
-    }
 
 
 def enqueue_statement(

@@ -10,6 +10,8 @@ from typing import Any, Literal, TypedDict, Unpack, cast
 from .._checks import check_options
 from .._db import drivers
 from .._db.drivers import QueryPlan
+from .._db.sql_arguments import non_null_arguments
+from .._db.values import to_sql_param
 from .._literals import (
     BackoffStrategy,
     OnCrash,
@@ -31,7 +33,6 @@ from .calls import (
     select_list,
     sync_or_async,
 )
-from .producer import non_null_arguments, to_sql_param
 
 
 class JobCounts(TypedDict):

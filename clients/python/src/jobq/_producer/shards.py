@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .producer import to_sql_param
+from .._db.values import to_sql_param
 
 # A job ID has an 8-bit shard number above a 45-bit counter.
 _SHARD_SHIFT = 45

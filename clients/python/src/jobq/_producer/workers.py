@@ -8,9 +8,9 @@ import json
 from collections.abc import Awaitable
 
 from .._db import drivers
+from .._db.values import to_sql_param
 from .._literals import WorkerState
 from .calls import from_row, sync_or_async
-from .producer import to_sql_param
 
 
 @dataclasses.dataclass(frozen=True)

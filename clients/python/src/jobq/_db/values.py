@@ -1,0 +1,65 @@
+"""Validates arguments and converts them to text parameters."""
+
+from __future__ import annotations
+
+import datetime
+import uuid
+from collections.abc import Iterable
+from typing import Any
+
+from .. import _text
+from .._text import Interval
+from .json import to_jsonb
+
+Time = datetime.datetime | str
+"""A point in time: a `datetime`, or a string that PostgreSQL accepts as a timestamp."""
+Key = str | int | uuid.UUID
+"""A group key or unique key. It is stored as text."""
+
+
+def to_sql_param(name: str, value: Any, sql_type: str) -> str:
+    """Formats a value as a text parameter of type `sql_type`, or raises TypeError.
+
+    We validate types here because `str` accepts anything, and a server-side error would abort the
+    caller's transaction.
+    """
+    if sql_type == "jsonb":
+        return to_jsonb(value, name)
+    if sql_type.endswith("[]"):
+        if isinstance(value, Iterable) and not isinstance(value, str):
+            item_label = f"each item in {name}"
+            return _text.array_literal(
+                v if v is None else to_sql_param(item_label, v, sql_type[:-2]) for v in value
+            )
+    elif sql_type == "text":
+        if isinstance(value, str) and "\0" in value:
+            raise ValueError(f"{name} cannot contain a NUL character")
+        if isinstance(value, Key):
+            return str(value)
+    elif sql_type in ("int", "bigint"):
+        if (text := str(value)).removeprefix("-").isdigit():
+            return text
+    elif sql_type == "interval":
+        if isinstance(value, Interval):
+            return _text.interval(value)
+        if name == "delay" and isinstance(value, datetime.datetime):
+            raise TypeError(
+                "delay must be a duration, not a datetime: use run_at to run a job at a specific"
+                " time"
+            )
+    elif sql_type == "timestamptz":
+        if isinstance(value, Time):
+            return _text.timestamp(value)
+    elif isinstance(value, bool):
+        return str(value)
+    raise TypeError(f"{name} must be {_TYPE_DESCRIPTIONS.get(sql_type, 'a list')}, not {value!r}")
+
+
+_TYPE_DESCRIPTIONS = {
+    "text": "a str, an int or a UUID",
+    "int": "an integer",
+    "bigint": "an integer",
+    "interval": "an interval such as '5 min', or a timedelta",
+    "timestamptz": "a datetime or a str",
+    "boolean": "True or False",
+}
