@@ -39,8 +39,9 @@ from ._literals import (
     SignalStatus,
     WorkerState,
 )
-from ._producer.batches import BatchInfo, BatchMember, get_batch, list_batch_members
+from ._producer.batches import BatchInfo, BatchMember, close_batch, get_batch, list_batch_members
 from ._producer.definition import Definition, job, job_many
+from ._producer.enqueue import signal
 from ._producer.follow import LogLine, follow
 from ._producer.groups import pause_group, resume_group, unblock_group
 from ._producer.job import Job
@@ -64,7 +65,6 @@ from ._producer.jobs import (
     wait_job,
 )
 from ._producer.middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from ._producer.producer import close_batch, signal
 from ._producer.queues import (
     JobCounts,
     QueueInfo,

@@ -1,17 +1,23 @@
-"""Reads a batch's progress and its members' results."""
+"""Closes a batch, and reads its progress and its members' results."""
 
 from __future__ import annotations
 
 import dataclasses
 import datetime
 import json
-from collections.abc import AsyncIterator, Awaitable, Iterator
-from typing import Any
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Iterator,
+)
+from typing import Any, overload
 
 from .._db import drivers
-from .._db.drivers import QueryPlan, Rows
+from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.values import to_sql_param
-from .._literals import MemberState
+from .._literals import (
+    MemberState,
+)
 from .calls import from_row, paginate, sync_or_async, sync_or_async_iterator
 
 PAGE_SIZE = 1000  # members per query
@@ -55,6 +61,28 @@ class BatchMember:
     """The error message, if the job is dead."""
     finished_at: datetime.datetime | None
     """When the job finished, if it has."""
+
+
+@overload
+def close_batch(  # type: ignore[overload-overlap]
+    db: AsyncConnection, batch: int
+) -> Awaitable[bool]: ...
+@overload
+def close_batch(db: object, batch: int) -> bool: ...
+@drivers.takes_connection
+def close_batch(db: object, batch: int) -> Any:
+    """Closes a batch, so that its callback job starts once all members have completed.
+
+    Args:
+        db: The connection or session to use. With an async connection, await the result.
+        batch: The ID from `open_batch`.
+
+    Returns:
+        `True`, or `False` if the batch was already closed.
+    """
+    sql = "SELECT jobq.close_batch(CAST({} AS text)::bigint)::text"
+    values = [to_sql_param("batch", batch, "bigint")]
+    return drivers.run_query(db, sql, values, lambda rows: rows[0][0] == "true")
 
 
 @sync_or_async

@@ -20,25 +20,17 @@ from ..errors import raise_if_outcome
 from . import bulk as _bulk
 from . import middleware
 from .actions import CHECKPOINT_STEP
-from .calls import IF_QUEUE_EXISTS
+from .enqueue import (
+    parse_job_id,
+    parse_job_ids,
+    send_jobs,
+)
 from .job import Job
 from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from .payload import PayloadCodec, get_parameters
 from .pools import PoolInfo
-from .producer import (
-    ChildOptions,
-    DefaultOptions,
-    ManyOptions,
-    Options,
-    ScheduleOptions,
-    build_call,
-    enqueue_statement,
-    parse_job_id,
-    parse_job_ids,
-)
-from .queues import QueueOptions, ensure_queue
+from .producer import ChildOptions, DefaultOptions, ManyOptions, Options, ScheduleOptions
 from .run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
-from .schedules import schedule_in_same_queue
 
 P = TypeVar("P")
 T = TypeVar("T")
@@ -466,63 +458,6 @@ async def _await_result(call: Awaitable[T]) -> T:
     value = await call
     raise_if_outcome(value)
     return value
-
-
-def send_jobs(
-    function: str,
-    queue: str,
-    queue_options: QueueOptions,
-    texts: list[str],
-    headers: list[Any],
-    options: dict[str, Any],
-    read: Callable[[Rows], T],
-) -> QueryPlan[T]:
-    """Calls the given SQL function to enqueue or schedule the JSON payloads in `texts`."""
-    if not texts:
-        return read([])
-    is_bulk = function == "enqueue_many"
-    if any(headers):
-        options = {
-            **options,
-            "headers": [job_headers or None for job_headers in headers] if is_bulk else headers[0],
-        }
-    if function == "enqueue":
-        statement = enqueue_statement(queue, texts[0], options)
-        while (rows := (yield statement))[0][0] is None:
-            yield from ensure_queue(queue, **queue_options)
-        return read(rows)
-    if function == "schedule" and options["name"] is None:
-        named = {**options, "name": options["job_name"]}
-
-        def define(on_conflict: str) -> QueryPlan[Rows]:
-            merged = {**named, "on_conflict": on_conflict}
-            return _call_creating_queue(function, queue, queue_options, texts, merged)
-
-        if (policy := options.get("on_conflict") or "replace") == "replace":
-            return read((yield from schedule_in_same_queue(named["name"], queue, define)))
-        return read((yield from define(policy)))
-    return read((yield from _call_creating_queue(function, queue, queue_options, texts, options)))
-
-
-def _call_creating_queue(
-    function: str,
-    queue: str,
-    queue_options: QueueOptions,
-    texts: list[str],
-    options: dict[str, Any],
-) -> QueryPlan[Rows]:
-    """Calls the SQL function, creating the queue first if necessary."""
-    is_bulk = function == "enqueue_many"
-    call, values = build_call(
-        function, queue, f"[{','.join(texts)}]" if is_bulk else texts[0], options
-    )
-    sql = f"SELECT job_id::text FROM {call}" if is_bulk else f"SELECT {call}::text"
-    order = " ORDER BY ord" if is_bulk else ""
-    rows = yield f"{sql} {IF_QUEUE_EXISTS}{order}", [*values, queue]
-    if not rows:
-        yield from ensure_queue(queue, **queue_options)
-        rows = yield sql + order, values
-    return rows
 
 
 class JobDecorator(Protocol):

@@ -1,17 +1,12 @@
-"""Enqueue options and statements, which run on the caller's connection and in its transaction."""
+"""The option types for enqueueing and scheduling jobs."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, TypedDict, overload
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, TypedDict
 
-from .._db import drivers
-from .._db.drivers import AsyncConnection
-from .._db.json import to_jsonb
-from .._db.sql_arguments import encode_job_options, non_null_arguments
-from .._db.values import Key, Time, to_sql_param
-from .._literals import AfterDead, Missed, OnConflict, OnExisting, Overlap, SignalStatus
+from .._db.values import Key, Time
+from .._literals import AfterDead, Missed, OnConflict, OnExisting, Overlap
 from .._text import Interval
 
 
@@ -317,124 +312,3 @@ class Options(ChildOptions, total=False):
     """
     batch: int
     """The batch to add the job to, using the ID from `open_batch`."""
-
-
-_JSONB_PARAM = "CAST({} AS text)::jsonb"
-
-
-def build_call(
-    function: str, queue: str, payload: str, options: Mapping[str, Any]
-) -> tuple[str, list[str | None]]:
-    """Returns the SQL (with `{}` placeholders) and parameters for an enqueue function call."""
-    sql, values = non_null_arguments(options)
-    name = "payloads" if function == "enqueue_many" else "payload"
-    return f"jobq.{function}(queue => {{}}, {name} => {_JSONB_PARAM}{sql})", [
-        queue,
-        payload,
-        *values,
-    ]
-
-
-def enqueue_statement(
-    queue: str, payload: str, options: Mapping[str, Any]
-) -> tuple[str, list[str | None]]:
-    """Returns the SQL and parameters for the single-job enqueue fast path.
-
-    The statement returns the job ID, 0 for a skipped duplicate, or NULL if the queue has to be
-    created first.
-    """
-    job_options = encode_job_options(options)
-    values: list[str | None] = [queue, payload, job_options.pop("name", None)]
-    if not job_options:
-        return "SELECT jobq._enqueue({}, {}, {}, NULL)", values
-    # Avoid Unicode escapes in group and unique keys, because a SQL_ASCII database can't decode
-    # them.
-    headers = job_options.pop("headers", None)
-    parts = [f'"headers":{to_jsonb(headers, "headers")}'] if headers is not None else []
-    parts += [
-        f'"{name}":{json.dumps(text, ensure_ascii=False)}' for name, text in job_options.items()
-    ]
-    return "SELECT jobq._enqueue({}, {}, {}, {})", [*values, "{" + ",".join(parts) + "}"]
-
-
-def parse_job_id(rows: drivers.Rows) -> int:
-    return parse_job_ids(rows)[0]
-
-
-def parse_job_ids(rows: drivers.Rows) -> list[int]:
-    return [int(job or 0) for (job,) in rows]
-
-
-@overload
-def signal(  # type: ignore[overload-overlap]
-    db: AsyncConnection,
-    job_id: int | None,
-    name: str,
-    payload: object = True,
-    *,
-    unique_key: Key | None = None,
-) -> Awaitable[SignalStatus]: ...
-@overload
-def signal(
-    db: object,
-    job_id: int | None,
-    name: str,
-    payload: object = True,
-    *,
-    unique_key: Key | None = None,
-) -> SignalStatus: ...
-@drivers.takes_connection
-def signal(
-    db: object,
-    job_id: int | None,
-    name: str,
-    payload: object = True,
-    *,
-    unique_key: Key | None = None,
-) -> Any:
-    """Sends a signal to a job, which receives it in `job.suspend`.
-
-    A signal that arrives early is kept until the job waits for it. Requires the `manage` privilege,
-    or `enqueue` if your role enqueued the job.
-
-    Args:
-        db: The connection or session to use. With an async connection, await the result.
-        job_id: The job ID.
-        name: The signal name.
-        payload: Any JSON value. Without one, the job receives `True`.
-        unique_key: Deduplicates signals with this name. Set it if the sender may retry, as webhooks
-            do.
-
-    Returns:
-        `"woken"` if the job was waiting for the signal, `"kept"` if it was stored for later (also
-            for a dead job), `"duplicate"` for a repeated unique key, or `"not_found"` if the job
-            has finished or does not exist.
-    """
-    job = None if job_id is None else to_sql_param("job_id", job_id, "bigint")
-    name = to_sql_param("name", name, "text")
-    key = None if unique_key is None else to_sql_param("unique_key", unique_key, "text")
-    values = [job, name, to_jsonb(True if payload is None else payload, "payload"), key]
-    sql = "SELECT jobq.signal(CAST({} AS text)::bigint, {}, CAST({} AS text)::jsonb, {})"
-    return drivers.run_query(db, sql, values, lambda rows: str(rows[0][0]))
-
-
-@overload
-def close_batch(  # type: ignore[overload-overlap]
-    db: AsyncConnection, batch: int
-) -> Awaitable[bool]: ...
-@overload
-def close_batch(db: object, batch: int) -> bool: ...
-@drivers.takes_connection
-def close_batch(db: object, batch: int) -> Any:
-    """Closes a batch, so that its callback job starts once all members have completed.
-
-    Args:
-        db: The connection or session to use. With an async connection, await the result.
-        batch: The ID from `open_batch`.
-
-    Returns:
-        `True`, or `False` if the batch was already closed.
-    """
-    sql = "SELECT jobq.close_batch(CAST({} AS text)::bigint)::text"
-    values = [to_sql_param("batch", batch, "bigint")]
-    return drivers.run_query(db, sql, values, lambda rows: rows[0][0] == "true")

@@ -15,8 +15,7 @@ from collections.abc import Iterable
 
 from .. import _text
 from .._db.drivers import QueryPlan
-from .._producer.definition import send_jobs
-from .._producer.producer import parse_job_id
+from .._producer.enqueue import parse_job_id, send_jobs
 from .._producer.queues import QueueOptions, ensure_queue
 
 BINDINGS_QUEUE = "celery.bindings"

@@ -20,10 +20,10 @@ from .. import _text
 from .._db import drivers
 from .._db.connection import Connection, ConnectionLost
 from .._db.dequeue import PROBE_SQL
+from .._producer.enqueue import enqueue_statement
 from .._producer.error_text import error_text
 from .._producer.handlers import is_dead_letter
 from .._producer.outcome import COMPLETED, RELEASE_UNHANDLED, Fail
-from .._producer.producer import enqueue_statement
 from .._producer.queues import QueueOptions, ensure_queue
 from ..errors import ServerError
 from . import _bindings, _json_body, _messages

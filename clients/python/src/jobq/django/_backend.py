@@ -23,10 +23,9 @@ from .._db import drivers
 from .._db.json import pack, to_jsonb, unpack
 from .._db.values import Key
 from .._producer import middleware as _middleware
-from .._producer.definition import send_jobs
+from .._producer.enqueue import parse_job_id, send_jobs
 from .._producer.jobs import JobInfo, get_job
 from .._producer.middleware import NewJob
-from .._producer.producer import parse_job_id
 from .._producer.queues import QueueOptions
 from .._producer.run import DEFAULT_PRIORITY
 from .._text import Interval
