@@ -12,8 +12,8 @@ import pytest
 from conftest import working
 
 import jobq
+from jobq._db.queue_settings import QueueOptions
 from jobq._db.sql_arguments import option_sql_type
-from jobq._producer.queues import QueueOptions
 from jobq._producer.run import InMemoryWriter, JobRun
 from jobq.testing import run_all
 

@@ -14,6 +14,7 @@ import typing
 
 from ._dashboard.asgi import dashboard
 from ._dashboard.mount import DashboardUser
+from ._db.queue_settings import QueueOptions
 from ._literals import (
     AbortReason,
     AfterDead,
@@ -68,7 +69,6 @@ from ._producer.middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from ._producer.queues import (
     JobCounts,
     QueueInfo,
-    QueueOptions,
     count_jobs,
     create_queue,
     drop_queue,

@@ -9,11 +9,11 @@ from typing import Any, TypeVar, overload
 from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.json import to_jsonb
+from .._db.queue_settings import QueueOptions, ensure_queue
 from .._db.sql_arguments import encode_job_options, non_null_arguments
 from .._db.values import Key, to_sql_param
 from .._literals import SignalStatus
 from .calls import IF_QUEUE_EXISTS
-from .queues import QueueOptions, ensure_queue
 from .schedules import schedule_in_same_queue
 
 T = TypeVar("T")

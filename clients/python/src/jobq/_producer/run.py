@@ -20,12 +20,12 @@ from .. import _text
 from .._checks import check_type
 from .._db.connection import Rows
 from .._db.dequeue import RawPayload
+from .._db.queue_settings import QueueOptions
 from .._literals import AbortReason
 from .._text import UnreadableJson
 from ..errors import Discard, RetryIn
 from .actions import Action
 from .outcome import LEASE_NOT_RENEWED, Outcome
-from .queues import QueueOptions
 from .update_buffer import UpdateBuffer
 
 P = TypeVar("P")

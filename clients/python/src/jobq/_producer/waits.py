@@ -16,11 +16,11 @@ from typing import Any, TypeVar
 from .. import _text
 from .._db import drivers
 from .._db.connection import Rows
+from .._db.queue_settings import ensure_queue
 from .._db.values import Time
 from .._text import Interval
 from ..errors import Child, ChildFailed
 from .actions import Action
-from .queues import ensure_queue
 from .run import BaseDefinition, InMemoryWriter, JobRun, PendingResponse
 from .step_names import UsedNames
 

@@ -15,8 +15,8 @@ from collections.abc import Iterable
 
 from .. import _text
 from .._db.drivers import QueryPlan
+from .._db.queue_settings import QueueOptions, ensure_queue
 from .._producer.enqueue import parse_job_id, send_jobs
-from .._producer.queues import QueueOptions, ensure_queue
 
 BINDINGS_QUEUE = "celery.bindings"
 MIN_LIFETIME = 60.0  # seconds

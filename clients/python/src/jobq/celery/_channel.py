@@ -20,11 +20,11 @@ from .. import _text
 from .._db import drivers
 from .._db.connection import Connection, ConnectionLost
 from .._db.dequeue import PROBE_SQL
+from .._db.queue_settings import QueueOptions, ensure_queue
 from .._producer.enqueue import enqueue_statement
 from .._producer.error_text import error_text
 from .._producer.handlers import is_dead_letter
 from .._producer.outcome import COMPLETED, RELEASE_UNHANDLED, Fail
-from .._producer.queues import QueueOptions, ensure_queue
 from ..errors import ServerError
 from . import _bindings, _json_body, _messages
 from ._bindings import Binding

@@ -13,8 +13,8 @@ from kombu.utils import json as kombu_json
 from .. import _text
 from .._db.drivers import QueryPlan
 from .._db.json import pack, unpack
+from .._db.queue_settings import QueueOptions
 from .._producer.enqueue import parse_job_id, send_jobs
-from .._producer.queues import QueueOptions
 from . import _json_body
 
 Message = dict[str, Any]

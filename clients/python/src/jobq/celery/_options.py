@@ -7,7 +7,7 @@ import sys
 from typing import Any
 
 from .._checks import check_options
-from .._producer.queues import QueueOptions
+from .._db.queue_settings import QueueOptions
 
 _JOBQ_OPTIONS = ("queue_settings", "low_priority_first")
 # Options that kombu reads for every transport, or copies in from a message's retry policy.

@@ -20,7 +20,7 @@ from kombu.transport import virtual
 from psycopg.conninfo import make_conninfo
 
 from .._db.connection import ConnectionLost
-from .._producer.queues import QueueOptions
+from .._db.queue_settings import QueueOptions
 from ..errors import ServerError
 from . import _options, _threads
 from ._channel import CLOSE_TIMEOUT, Channel, TemporaryQueue
