@@ -8,7 +8,7 @@ import inspect
 import json
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Concatenate, Protocol, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, Protocol, TypeVar, Unpack, overload
 
 from .._checks import as_list, check_function, check_options, check_type, validate_keywords
 from .._db import drivers
@@ -28,7 +28,6 @@ from .enqueue import (
 from .job import Job
 from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from .payload import PayloadCodec, get_parameters
-from .pools import PoolInfo
 from .producer import ChildOptions, DefaultOptions, ManyOptions, Options, ScheduleOptions
 from .run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
 
@@ -80,6 +79,14 @@ class _MissingConnection:
 
     def __getattr__(self, name: str) -> Any:
         raise TypeError("this handler needs a transaction: call perform(payload, tx=db)")
+
+
+class PoolInfo(NamedTuple):
+    """Describes a connection pool. Framework adapters provide this in `Definition.pool`."""
+
+    identity: object  # equal for all handlers that share the pool
+    size: int
+    size_setting: str  # the setting that controls the pool's size, for use in warnings
 
 
 class Definition(BaseDefinition[P]):

@@ -6,20 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from .definition import Definition
-from .run import JobRun
+from .run import JobRun, is_dead_letter
 
 Definitions = Mapping[tuple[str, str], Definition[Any]]  # keyed by (queue, job name)
-
-
-def is_dead_letter(run: JobRun) -> bool:
-    """Whether this is a dead-letter job.
-
-    Redriven jobs have a jobq_origin header too, but theirs refers to the job itself.
-    """
-    origin = run.headers.get("jobq_origin")
-    return (
-        type(origin) is dict and origin.get("job_id") != run.id and origin.get("queue") != run.queue
-    )
 
 
 class HandlerRegistry:

@@ -7,17 +7,11 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import Any
+
+from .definition import PoolInfo
 
 DEFAULT_CONCURRENCY = 10  # for queues whose handlers don't use a pool
-
-
-class PoolInfo(NamedTuple):
-    """Describes a connection pool. Framework adapters provide this in `Definition.pool`."""
-
-    identity: object  # equal for all handlers that share the pool
-    size: int
-    size_setting: str  # the setting that controls the pool's size, for use in warnings
 
 
 def find_pool(tx: object) -> PoolInfo | None:

@@ -379,3 +379,14 @@ class JobRun:
             self.abort_reason = "lost"
             self.writer.on_lease_lost(self)
         self.lease_gone = True
+
+
+def is_dead_letter(run: JobRun) -> bool:
+    """Whether this is a dead-letter job.
+
+    Redriven jobs have a jobq_origin header too, but theirs refers to the job itself.
+    """
+    origin = run.headers.get("jobq_origin")
+    return (
+        type(origin) is dict and origin.get("job_id") != run.id and origin.get("queue") != run.queue
+    )

@@ -23,8 +23,8 @@ from .._db.dequeue import PROBE_SQL
 from .._db.queue_settings import QueueOptions, ensure_queue
 from .._producer.enqueue import enqueue_statement
 from .._producer.error_text import error_text
-from .._producer.handlers import is_dead_letter
 from .._producer.outcome import COMPLETED, RELEASE_UNHANDLED, Fail
+from .._producer.run import is_dead_letter
 from ..errors import ServerError
 from . import _bindings, _json_body, _messages
 from ._bindings import Binding
