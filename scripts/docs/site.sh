@@ -30,7 +30,7 @@ cp -r clients/node/{src,tsconfig.json} scripts/docs/typedoc.json "$stage/"
 env -C "$stage" typedoc
 cp -r clients/python/src "$stage/python"
 printf '::: jobq%s\n\n' '' .testing .tracing .django .django.testing .celery \
-	._producer.producer.{,Child,Many,Default,Schedule}Options >"$stage/python.md"
+	._job.enqueue_options.{,Child,Many,Default,Schedule}Options >"$stage/python.md"
 go run scripts/docs/godoc.go clients/go >"$stage/go.md"
 
 python scripts/docs/stage.py "$stage"

@@ -17,7 +17,7 @@ from conftest import working
 
 import jobq
 from jobq._db.sql_arguments import _SQL_TYPES
-from jobq._producer import producer
+from jobq._job import enqueue_options
 
 NOW = datetime.datetime(2026, 1, 2, 3, 4, tzinfo=datetime.UTC)
 
@@ -223,9 +223,9 @@ def test_client_calls_and_middleware_work_on_an_async_connection(queue):
 @pytest.mark.parametrize(
     ("function", "options"),
     [
-        ("enqueue", producer.Options),
-        ("enqueue_many", producer.ManyOptions),
-        ("schedule", producer.ScheduleOptions),
+        ("enqueue", enqueue_options.Options),
+        ("enqueue_many", enqueue_options.ManyOptions),
+        ("schedule", enqueue_options.ScheduleOptions),
         ("create_queue", jobq.QueueOptions),
     ],
 )

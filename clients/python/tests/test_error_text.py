@@ -3,7 +3,7 @@
 import pytest
 
 import jobq
-from jobq._producer.error_text import error_text
+from jobq._job.error_text import error_text
 
 
 def chained(error, cause=None, context=None, suppress=False):

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 import jobq
-from jobq._producer import subscribe
+from jobq._client import subscribe
 
 # Forks while the parent's polling thread is running. As under uWSGI, no at-fork hooks are called.
 FORK = """

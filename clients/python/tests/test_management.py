@@ -8,7 +8,7 @@ from drivers import TRANSACTIONS
 from test_drivers import run
 
 import jobq
-from jobq._producer import batches, schedules
+from jobq._client import batches, schedules
 
 
 def collect(items):

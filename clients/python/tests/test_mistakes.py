@@ -14,7 +14,7 @@ from conftest import working
 import jobq
 from jobq._db.queue_settings import QueueOptions
 from jobq._db.sql_arguments import option_sql_type
-from jobq._producer.run import InMemoryWriter, JobRun
+from jobq._job.run import InMemoryWriter, JobRun
 from jobq.testing import run_all
 
 

@@ -10,8 +10,8 @@ from conftest import working
 import jobq
 from jobq._db import dequeue
 from jobq._db.connection import Connection
-from jobq._producer.actions import Action
-from jobq._producer.run import JobRun
+from jobq._job.actions import Action
+from jobq._job.run import JobRun
 from jobq._worker.operations import Operation, send_batch
 from jobq._worker.results import ResultWriter
 

@@ -12,9 +12,52 @@ An `Interval` is a `timedelta` or a PostgreSQL interval such as `"5 minutes"`.
 
 import typing
 
+from ._client.adopt import adopt
+from ._client.batches import BatchInfo, BatchMember, close_batch, get_batch, list_batch_members
+from ._client.definition import Definition, job, job_many
+from ._client.enqueue import signal
+from ._client.follow import LogLine, follow
+from ._client.groups import pause_group, resume_group, unblock_group
+from ._client.list_workers import WorkerInfo, list_workers
+from ._client.manage_jobs import (
+    Explanation,
+    Failure,
+    JobInfo,
+    JobPage,
+    alter_job,
+    cancel,
+    delete_jobs,
+    explain_job,
+    find_job,
+    get_job,
+    list_jobs,
+    list_jobs_page,
+    rerun,
+    retry,
+    retry_dead_jobs,
+    wait_job,
+)
+from ._client.query_jobs import JobQueryResult, query_jobs
+from ._client.queues import (
+    JobCounts,
+    QueueInfo,
+    count_jobs,
+    create_queue,
+    drop_queue,
+    get_queue,
+    list_queues,
+    pause_queue,
+    purge_queue,
+    resume_queue,
+)
+from ._client.schedules import ScheduleInfo, list_schedules, unschedule
+from ._client.shards import shard_of
+from ._client.subscribe import Event, Subscription, subscribe
 from ._dashboard.asgi import dashboard
 from ._dashboard.mount import DashboardUser
 from ._db.queue_settings import QueueOptions
+from ._job.job import Job
+from ._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from ._literals import (
     AbortReason,
     AfterDead,
@@ -40,49 +83,6 @@ from ._literals import (
     SignalStatus,
     WorkerState,
 )
-from ._producer.batches import BatchInfo, BatchMember, close_batch, get_batch, list_batch_members
-from ._producer.definition import Definition, job, job_many
-from ._producer.enqueue import signal
-from ._producer.follow import LogLine, follow
-from ._producer.groups import pause_group, resume_group, unblock_group
-from ._producer.job import Job
-from ._producer.job_query import JobQueryResult, query_jobs
-from ._producer.jobs import (
-    Explanation,
-    Failure,
-    JobInfo,
-    JobPage,
-    alter_job,
-    cancel,
-    delete_jobs,
-    explain_job,
-    find_job,
-    get_job,
-    list_jobs,
-    list_jobs_page,
-    rerun,
-    retry,
-    retry_dead_jobs,
-    wait_job,
-)
-from ._producer.middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from ._producer.queues import (
-    JobCounts,
-    QueueInfo,
-    count_jobs,
-    create_queue,
-    drop_queue,
-    get_queue,
-    list_queues,
-    pause_queue,
-    purge_queue,
-    resume_queue,
-)
-from ._producer.restore import adopt
-from ._producer.schedules import ScheduleInfo, list_schedules, unschedule
-from ._producer.shards import shard_of
-from ._producer.subscribe import Event, Subscription, subscribe
-from ._producer.workers import WorkerInfo, list_workers
 from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
 
 if typing.TYPE_CHECKING:

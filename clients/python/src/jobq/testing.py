@@ -14,15 +14,15 @@ from typing import Any, TypeVar, overload
 import psycopg
 
 from . import _text
+from ._client.definition import Definition
 from ._db import drivers
 from ._db.connection import Url, conninfo
 from ._db.drivers import AsyncConnection
-from ._producer.definition import Definition
-from ._producer.handlers import Definitions
-from ._producer.job import Job
-from ._producer.middleware import build_chain
-from ._producer.run import check_definition
+from ._job.job import Job
+from ._job.middleware import build_chain
+from ._job.run import check_definition
 from ._text import Interval
+from ._worker.handler_registry import Definitions
 from ._worker.inline import run_inline
 from ._worker.worker import Worker, find_jobs
 from .errors import Discard, RetryIn, unwrap_exception_group

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 from opentelemetry import propagate, trace
 
-from ._producer.job import Job
-from ._producer.middleware import NewJob
+from ._job.job import Job
+from ._job.middleware import NewJob
 
 
 def around_enqueue(jobs: list[NewJob]) -> Iterator[None]:

@@ -6,7 +6,7 @@ from unittest import mock
 import jobq
 from django.db import connection
 from django.test import TransactionTestCase
-from jobq._producer.actions import Action
+from jobq._job.actions import Action
 from jobq._worker import results
 
 from shop.tasks import charge, echo, misbehave, signals

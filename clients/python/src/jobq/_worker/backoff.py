@@ -6,8 +6,8 @@ import logging
 from typing import Any
 
 from .. import _text
-from .._producer.outcome import Fail
-from .._producer.run import JobRun
+from .._job.outcomes import Fail
+from .._job.run import JobRun
 from ..errors import Discard, RetryIn, raise_if_outcome
 
 

@@ -21,13 +21,13 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 from .._db.connection import Rows
-from .._producer.actions import Action
-from .._producer.error_text import format_headline
-from .._producer.handlers import Definitions
-from .._producer.outcome import COMMITTED, Outcome
-from .._producer.run import JobRun
+from .._job.actions import Action
+from .._job.error_text import format_headline
+from .._job.outcomes import COMMITTED, Outcome
+from .._job.run import JobRun
 from ..errors import ServerError
 from . import django_orm, runner, signals, threads
+from .handler_registry import Definitions
 from .limits import resident_bytes
 
 # The JobRun attributes that are sent to a child. The first seven are constructor arguments.

@@ -16,9 +16,9 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-from .._producer import bulk
-from .._producer.job import Job
-from .._producer.run import JobRun
+from .._job import bulk
+from .._job.job import Job
+from .._job.run import JobRun
 from . import django_orm, threads
 
 

@@ -18,11 +18,11 @@ from .. import _text
 from .._db import dequeue
 from .._db.connection import Connection, Url
 from .._db.dequeue import CLAIM_WAIT, IDLE_WAIT, PROBE_SQL, ClaimRow
-from .._producer.handlers import Definitions, HandlerRegistry
-from .._producer.outcome import RELEASE_UNHANDLED, Release
-from .._producer.run import JobRun
+from .._job.outcomes import RELEASE_UNHANDLED, Release
+from .._job.run import JobRun
 from ..errors import ServerError, Stuck
 from .claim_reader import AsyncClaimReader
+from .handler_registry import Definitions, HandlerRegistry
 from .limits import WorkerLimits
 from .report import WorkerReporter
 from .results import ResultWriter

@@ -18,14 +18,14 @@ from typing import Any
 from .. import _text
 from .._db import drivers
 from .._db.connection import Rows
-from .._producer.actions import Action, build_statement
-from .._producer.handlers import Definitions, HandlerRegistry
-from .._producer.outcome import COMMITTED, Complete, Fail, Outcome
-from .._producer.run import JobRun
+from .._job.actions import Action, build_statement
+from .._job.outcomes import COMMITTED, Complete, Fail, Outcome
+from .._job.run import JobRun
 from .._text import Interval
 from ..errors import sqlstate
 from . import django_orm, runner, updates
 from .backoff import log_invalid_retry_delay
+from .handler_registry import Definitions, HandlerRegistry
 
 _Statement = tuple[str, list[str | None]]
 

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from .._db.connection import Connection, Rows
-from .._producer.actions import Action, build_statement
-from .._producer.run import JobRun
+from .._job.actions import Action, build_statement
+from .._job.run import JobRun
 
 RESPONSE_TIMEOUT = 30  # seconds
 OUTCOME_ACTIONS = frozenset(

@@ -9,8 +9,8 @@ import math
 import time
 from collections.abc import Callable, Hashable
 
-from .._producer.actions import Action
-from .._producer.run import JobRun
+from .._job.actions import Action
+from .._job.run import JobRun
 from .operations import Operation
 
 INITIAL_LOCK_TIMEOUT = 250  # milliseconds, for an operation's first attempt

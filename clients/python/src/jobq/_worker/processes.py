@@ -27,10 +27,10 @@ from collections.abc import Callable
 from typing import Any
 
 from .._db.connection import Rows
-from .._producer.handlers import Definitions
-from .._producer.outcome import COMMITTED, Outcome, Release
-from .._producer.run import JobRun
+from .._job.outcomes import COMMITTED, Outcome, Release
+from .._job.run import JobRun
 from . import child
+from .handler_registry import Definitions
 from .imports import ChildImports
 from .runner import outcome_from_error
 

@@ -19,10 +19,10 @@ from typing import Any
 
 from .. import _text
 from .._db.connection import Connection, ConnectionLost, Rows, Url
-from .._producer.actions import Action
-from .._producer.error_text import join_truncated
-from .._producer.outcome import Complete, Fail, Release
-from .._producer.run import JobRun
+from .._job.actions import Action
+from .._job.error_text import join_truncated
+from .._job.outcomes import Complete, Fail, Release
+from .._job.run import JobRun
 from ..errors import ServerError, sqlstate
 from .backoff import log_invalid_retry_delay
 from .error_class import ErrorClass, classify_error

@@ -14,10 +14,10 @@ from typing import Any
 
 from .. import _text
 from .._db import drivers
-from .._producer import middleware
-from .._producer.actions import Action
-from .._producer.error_text import error_text, format_stack, join_truncated
-from .._producer.outcome import (
+from .._job import middleware
+from .._job.actions import Action
+from .._job.error_text import error_text, format_stack, join_truncated
+from .._job.outcomes import (
     COMMITTED,
     COMPLETED,
     LEASE_NOT_RENEWED,
@@ -28,7 +28,7 @@ from .._producer.outcome import (
     Outcome,
     Release,
 )
-from .._producer.run import JobRun
+from .._job.run import JobRun
 from ..errors import Discard, RetryIn, Snooze, raise_if_outcome, sqlstate, unwrap_exception_group
 from . import django_orm
 from .backoff import plan_retry

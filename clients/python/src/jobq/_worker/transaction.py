@@ -17,8 +17,8 @@ from typing import Any
 from .._db import drivers
 from .._db.connection import Rows
 from .._db.drivers import QueryPlan
-from .._producer.actions import CHECKPOINT_STEP, Action, build_statement
-from .._producer.run import JobRun, PendingResponse
+from .._job.actions import CHECKPOINT_STEP, Action, build_statement
+from .._job.run import JobRun, PendingResponse
 from ..errors import sqlstate
 
 _COMPLETE_SQL = (

@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
-from .._producer.actions import Action
-from .._producer.run import JobRun
+from .._job.actions import Action
+from .._job.run import JobRun
 from .operations import Operation
 
 T = TypeVar("T")

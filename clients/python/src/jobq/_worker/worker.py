@@ -20,18 +20,18 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
 from .._checks import as_list, check_type, check_url, validate_keywords
+from .._client.definition import Definition
 from .._db.connection import Url
-from .._producer.definition import Definition
-from .._producer.handlers import Definitions
-from .._producer.middleware import JobMiddleware, build_chain
-from .._producer.pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool, matches_queue
+from .._job.middleware import JobMiddleware, build_chain
 from ..errors import Snooze
 from . import runner, signals
 from .claims import Claimer, ClaimOptions
+from .handler_registry import Definitions
 from .health import serve_health
 from .imports import ChildImports, check_not_in_child
 from .limits import WorkerLimits
 from .patching import require_real_threads
+from .pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool, matches_queue
 from .processes import EXIT_TIMEOUT, ProcessPool
 from .report import FINAL_REPORT_TIMEOUT, WorkerReporter
 from .results import ResultWriter

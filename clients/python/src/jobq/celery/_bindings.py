@@ -14,9 +14,9 @@ import json
 from collections.abc import Iterable
 
 from .. import _text
+from .._client.enqueue import parse_job_id, send_jobs
 from .._db.drivers import QueryPlan
 from .._db.queue_settings import QueueOptions, ensure_queue
-from .._producer.enqueue import parse_job_id, send_jobs
 
 BINDINGS_QUEUE = "celery.bindings"
 MIN_LIFETIME = 60.0  # seconds

@@ -17,14 +17,14 @@ from kombu.utils.functional import maybe_list
 from kombu.utils.uuid import uuid
 
 from .. import _text
+from .._client.enqueue import enqueue_statement
 from .._db import drivers
 from .._db.connection import Connection, ConnectionLost
 from .._db.dequeue import PROBE_SQL
 from .._db.queue_settings import QueueOptions, ensure_queue
-from .._producer.enqueue import enqueue_statement
-from .._producer.error_text import error_text
-from .._producer.outcome import COMPLETED, RELEASE_UNHANDLED, Fail
-from .._producer.run import is_dead_letter
+from .._job.error_text import error_text
+from .._job.outcomes import COMPLETED, RELEASE_UNHANDLED, Fail
+from .._job.run import is_dead_letter
 from ..errors import ServerError
 from . import _bindings, _json_body, _messages
 from ._bindings import Binding

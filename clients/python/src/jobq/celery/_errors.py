@@ -5,8 +5,8 @@ from __future__ import annotations
 import itertools
 import re
 
-from .._producer.error_summary import summary_line
-from .._producer.error_text import join_truncated, message_with_class
+from .._job.error_summary import summary_line
+from .._job.error_text import join_truncated, message_with_class
 
 _CHAIN_SEPARATOR = re.compile(r"\n\n(The above exception was|During handling of the above) .*:\n\n")
 _FRAME_PATTERN = re.compile(r'(?m)^  File "(.*)", line \d+, in (.*)$')

@@ -11,10 +11,10 @@ from typing import Any
 from kombu.utils import json as kombu_json
 
 from .. import _text
+from .._client.enqueue import parse_job_id, send_jobs
 from .._db.drivers import QueryPlan
 from .._db.json import pack, unpack
 from .._db.queue_settings import QueueOptions
-from .._producer.enqueue import parse_job_id, send_jobs
 from . import _json_body
 
 Message = dict[str, Any]

@@ -18,8 +18,8 @@ from .. import _text
 from .._db import dequeue
 from .._db.connection import Connection, Rows
 from .._db.dequeue import CLAIM_WAIT, ClaimRow
-from .._producer.outcome import Outcome, Release
-from .._producer.run import JobRun
+from .._job.outcomes import Outcome, Release
+from .._job.run import JobRun
 from .._worker.claims import MAX_CLAIM_JOBS, MAX_CLAIM_QUEUES, extend_leases
 from .._worker.operations import Operation, query_batch
 from .._worker.results import ResultWriter

@@ -17,9 +17,9 @@ from celery import signals
 from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated, TimeLimitExceeded
 from kombu.asynchronous import get_event_loop
 
-from .._producer.error_text import format_headline
-from .._producer.outcome import COMPLETED, Fail, Outcome, Release
-from .._producer.run import JobRun
+from .._job.error_text import format_headline
+from .._job.outcomes import COMPLETED, Fail, Outcome, Release
+from .._job.run import JobRun
 from ._errors import failure_text
 
 REVOKED = Fail("The task was revoked or has expired.", retry=False)

@@ -19,15 +19,15 @@ from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from .._checks import option_hint
+from .._client.enqueue import parse_job_id, send_jobs
+from .._client.manage_jobs import JobInfo, get_job
 from .._db import drivers
 from .._db.json import pack, to_jsonb, unpack
 from .._db.queue_settings import QueueOptions
 from .._db.values import Key
-from .._producer import middleware as _middleware
-from .._producer.enqueue import parse_job_id, send_jobs
-from .._producer.jobs import JobInfo, get_job
-from .._producer.middleware import NewJob
-from .._producer.run import DEFAULT_PRIORITY
+from .._job import middleware as _middleware
+from .._job.middleware import NewJob
+from .._job.run import DEFAULT_PRIORITY
 from .._text import Interval
 from . import _interface, _stored
 from ._interface import TaskResult, TaskResultStatus, normalize_json

@@ -21,13 +21,13 @@ from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
+from .._client.definition import Definition
+from .._client.manage_jobs import JobInfo, parse_job
 from .._db.json import pack
-from .._producer.actions import Action
-from .._producer.definition import Definition
-from .._producer.job import Job
-from .._producer.jobs import JobInfo, parse_job
-from .._producer.outcome import COMMITTED, Complete, NoHandler
-from .._producer.run import JobLookup, JobRun
+from .._job.actions import Action
+from .._job.job import Job
+from .._job.outcomes import COMMITTED, Complete, NoHandler
+from .._job.run import JobLookup, JobRun
 from .._worker import django_orm
 from .._worker.claims import MAX_UNHANDLED_NAMES
 from ..errors import Discard, Snooze, raise_if_outcome, unwrap_exception_group

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import traceback
 
-from .._producer.error_summary import summary_line
-from .._producer.error_text import message_with_class, root_causes
+from .._job.error_summary import summary_line
+from .._job.error_text import message_with_class, root_causes
 from ._interface import TaskError
 
 MAX_ERROR_BYTES = 7900  # leaves room for the "[...]" marker within the worker's own limit

@@ -12,8 +12,8 @@ from django.http import Http404
 from django.template.response import TemplateResponse
 from django.urls import path
 
+from .._client.manage_jobs import get_job
 from .._db.json import unpack
-from .._producer.jobs import get_job
 from ._backend import Backend
 from ._interface import task_backends
 from .models import Job

@@ -9,9 +9,9 @@ from django.conf import settings
 from django.db import DatabaseError, connections, transaction
 from django.db.models.signals import post_migrate
 
+from .._client.queues import create_queue
 from .._db import drivers
 from .._db.queue_settings import ensure_queue
-from .._producer.queues import create_queue
 from ._backend import Backend, backends_for_database
 
 

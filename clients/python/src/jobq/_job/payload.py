@@ -18,10 +18,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import _text
-from .._db.json import (
-    check_strings,
-    to_jsonb,
-)
+from .._db.json import check_strings, to_jsonb
 
 
 def _is_json_type(hint: Any, seen: tuple[Any, ...] = ()) -> bool:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from .definition import Definition
-from .run import JobRun, is_dead_letter
+from .._client.definition import Definition
+from .._job.run import JobRun, is_dead_letter
 
 Definitions = Mapping[tuple[str, str], Definition[Any]]  # keyed by (queue, job name)
 

@@ -15,9 +15,7 @@ from typing import Any, overload
 from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.values import to_sql_param
-from .._literals import (
-    MemberState,
-)
+from .._literals import MemberState
 from .calls import from_row, paginate, sync_or_async, sync_or_async_iterator
 
 PAGE_SIZE = 1000  # members per query

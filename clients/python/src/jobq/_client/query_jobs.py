@@ -13,7 +13,7 @@ from .._db.drivers import QueryPlan
 from .._db.values import to_sql_param
 from .._literals import JobOrder, JobState
 from .calls import sync_or_async
-from .jobs import ERROR_KIND_COLUMN, MAX_PAGE_SIZE, JobInfo, to_job_info
+from .manage_jobs import ERROR_KIND_COLUMN, MAX_PAGE_SIZE, JobInfo, to_job_info
 
 
 @dataclasses.dataclass(frozen=True)

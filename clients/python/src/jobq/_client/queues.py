@@ -12,9 +12,7 @@ from .._db.drivers import QueryPlan
 from .._db.queue_settings import SETTING_NAMES, QueueOptions, create_queue_plan, ensure_queue
 from .._db.sql_arguments import non_null_arguments
 from .._db.values import to_sql_param
-from .._literals import (
-    PurgeState,
-)
+from .._literals import PurgeState
 from ..errors import ServerError
 from .calls import (
     IF_QUEUE_EXISTS,

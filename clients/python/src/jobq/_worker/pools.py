@@ -9,7 +9,7 @@ import functools
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from .definition import PoolInfo
+from .._client.definition import PoolInfo
 
 DEFAULT_CONCURRENCY = 10  # for queues whose handlers don't use a pool
 

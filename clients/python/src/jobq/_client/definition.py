@@ -15,21 +15,23 @@ from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.json import to_jsonb
 from .._db.sql_arguments import encode_job_options, non_null_arguments
+from .._job import bulk as _bulk
+from .._job import middleware
+from .._job.actions import CHECKPOINT_STEP
+from .._job.enqueue_options import (
+    ChildOptions,
+    DefaultOptions,
+    ManyOptions,
+    Options,
+    ScheduleOptions,
+)
+from .._job.job import Job
+from .._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob
+from .._job.payload import PayloadCodec, get_parameters
+from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
 from .._text import UnreadableJson
 from ..errors import raise_if_outcome
-from . import bulk as _bulk
-from . import middleware
-from .actions import CHECKPOINT_STEP
-from .enqueue import (
-    parse_job_id,
-    parse_job_ids,
-    send_jobs,
-)
-from .job import Job
-from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from .payload import PayloadCodec, get_parameters
-from .producer import ChildOptions, DefaultOptions, ManyOptions, Options, ScheduleOptions
-from .run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
+from .enqueue import parse_job_id, parse_job_ids, send_jobs
 
 P = TypeVar("P")
 T = TypeVar("T")

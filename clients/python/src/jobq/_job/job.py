@@ -26,8 +26,8 @@ from .._text import Interval
 from ..errors import ChildFailed, ServerError, raise_if_outcome, sqlstate
 from . import waits
 from .actions import CHECKPOINT_STEP, Action
+from .enqueue_options import ChildOptions
 from .error_text import error_text
-from .producer import ChildOptions
 from .run import BaseDefinition, JobRun, PendingResponse, check_definition
 from .step_names import UsedNames
 from .waits import WaitPlan

@@ -25,7 +25,7 @@ from .._literals import AbortReason
 from .._text import UnreadableJson
 from ..errors import Discard, RetryIn
 from .actions import Action
-from .outcome import LEASE_NOT_RENEWED, Outcome
+from .outcomes import LEASE_NOT_RENEWED, Outcome
 from .update_buffer import UpdateBuffer
 
 P = TypeVar("P")

@@ -1,0 +1,1 @@
+"""What an application calls: job definitions, enqueueing and the management functions."""

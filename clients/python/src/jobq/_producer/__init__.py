@@ -1,1 +1,0 @@
-"""Job definitions, enqueueing and the client API. Nothing here imports the worker."""
