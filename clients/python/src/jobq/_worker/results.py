@@ -19,13 +19,13 @@ from typing import Any
 
 from .. import _text
 from .._db.connection import Connection, ConnectionLost, Rows, Url
+from .._db.error_class import ErrorClass, classify_error
 from .._job.actions import Action
 from .._job.error_text import join_truncated
 from .._job.outcomes import Complete, Fail, Release
 from .._job.run import JobRun
 from ..errors import ServerError, sqlstate
 from .backoff import log_invalid_retry_delay
-from .error_class import ErrorClass, classify_error
 from .operations import OUTCOME_ACTIONS, RESPONSE_TIMEOUT, Operation, send_batch
 from .postponed import AUTO_LOCK_TIMEOUT, MIN_LOCK_TIMEOUT, PostponedOperations
 from .updates import UpdateScheduler, batch_by_size, split_update, take_log

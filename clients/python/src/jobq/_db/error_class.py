@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import enum
 
-from .._db.connection import ConnectionLost
 from ..errors import sqlstate
+from .connection import ConnectionLost
 
 
 class ErrorClass(enum.Enum):
