@@ -14,6 +14,7 @@ PACKAGE_ROOT = os.path.dirname(os.path.dirname(__file__))
 LIBRARY_DIRECTORIES = {
     PACKAGE_ROOT,
     *(os.path.join(PACKAGE_ROOT, name) for name in ("_db", "_job", "_client", "_worker")),
+    os.path.join(PACKAGE_ROOT, "_worker", "subprocess"),
 }
 MAX_ERROR_BYTES = 8000  # the server truncates errors at 8,192 bytes
 MAX_CHAINED_ERRORS = 10  # maximum number of exceptions to include from a chain or group

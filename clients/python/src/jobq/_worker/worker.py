@@ -28,14 +28,14 @@ from . import runner, signals
 from .claims import Claimer, ClaimOptions
 from .handler_registry import Definitions
 from .health import serve_health
-from .imports import ChildImports, check_not_in_child
 from .limits import WorkerLimits
 from .patching import require_real_threads
 from .pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool, matches_queue
-from .processes import EXIT_TIMEOUT, ProcessPool
 from .report import FINAL_REPORT_TIMEOUT, WorkerReporter
 from .results import ResultWriter
 from .slots import SlotManager
+from .subprocess.imports import ChildImports, check_not_in_child
+from .subprocess.pool import EXIT_TIMEOUT, ProcessPool
 
 log = logging.getLogger("jobq")
 

@@ -1,4 +1,4 @@
-"""Runs handlers in child processes (see child.py), one job at a time in each.
+"""Runs handlers in child processes (see main.py), one job at a time in each.
 
 The worker keeps the connections and leases. A handler can therefore hold the GIL or crash without
 affecting other jobs, and can be killed if it ignores an abort.
@@ -26,13 +26,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from .._db.connection import Rows
-from .._job.outcomes import COMMITTED, Outcome, Release
-from .._job.run import JobRun
-from . import child
-from .handler_registry import Definitions
+from ..._db.connection import Rows
+from ..._job.outcomes import COMMITTED, Outcome, Release
+from ..._job.run import JobRun
+from ..handler_registry import Definitions
+from ..runner import outcome_from_error
 from .imports import ChildImports
-from .runner import outcome_from_error
+from .main import JOB_FIELDS
 
 KILL_GRACE = 2.0  # seconds from abort to SIGKILL; must be less than the worker's ABORT_GRACE
 EXIT_TIMEOUT = 3.0  # seconds allowed for an idle child's atexit handlers
@@ -40,7 +40,7 @@ POLL_INTERVAL = 0.05  # seconds
 
 _CHILD_BOOTSTRAP_CODE = (
     "import sys; sys.path[:] = sys.argv[3:];"
-    " from jobq._worker.child import main; main(*map(int, sys.argv[1:3]))"
+    " from jobq._worker.subprocess.main import main; main(*map(int, sys.argv[1:3]))"
 )
 
 
@@ -106,7 +106,7 @@ class _HandlerProcess:
 
     def run_job(self, run: JobRun) -> Outcome | None:
         """Runs a job in the child. Raises `EOFError` if the child exits or needs to be killed."""
-        fields = {name: getattr(run, name) for name in child.JOB_FIELDS}
+        fields = {name: getattr(run, name) for name in JOB_FIELDS}
         self.send(
             "run",
             (run.definition.queue, run.definition.name),

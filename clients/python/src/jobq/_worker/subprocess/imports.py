@@ -12,9 +12,9 @@ import types
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from .._client.definition import Definition
-from .._job.middleware import JobMiddleware
-from .handler_registry import Definitions
+from ..._client.definition import Definition
+from ..._job.middleware import JobMiddleware
+from ..handler_registry import Definitions
 
 # Prevents a child process from starting its own worker. The value is "all" during the child's
 # imports, which also covers any subprocesses they start. Afterward it is the child's PID, because a

@@ -1,4 +1,4 @@
-"""The child process side of processes.py: runs the jobs that the worker sends.
+"""The child process side of pool.py: runs the jobs that the worker sends.
 
 The child has its own process group and ignores SIGTERM and SIGINT, so only the worker decides when
 a handler stops. If the worker dies, the whole group is killed.
@@ -20,15 +20,15 @@ import traceback
 from multiprocessing.connection import Connection
 from typing import Any
 
-from .._db.connection import Rows
-from .._job.actions import Action
-from .._job.error_text import format_headline
-from .._job.outcomes import COMMITTED, Outcome
-from .._job.run import JobRun
-from ..errors import ServerError
-from . import django_orm, runner, signals, threads
-from .handler_registry import Definitions
-from .limits import resident_bytes
+from ..._db.connection import Rows
+from ..._job.actions import Action
+from ..._job.error_text import format_headline
+from ..._job.outcomes import COMMITTED, Outcome
+from ..._job.run import JobRun
+from ...errors import ServerError
+from .. import django_orm, runner, signals, threads
+from ..handler_registry import Definitions
+from ..limits import resident_bytes
 
 # The JobRun attributes that are sent to a child. The first seven are constructor arguments.
 JOB_FIELDS = (
