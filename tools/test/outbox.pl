@@ -77,26 +77,100 @@ $open->close;
 app(q{SELECT jobq.enqueue('orders', '"updated"')});
 arrived('jobs still arrive after the script is rerun', 1);
 
-subtest 'enqueue() options' => sub {
+# Returns everything that is stored about a queue's jobs, except for IDs and relative times.
+sub stored_options
+{
+	my ($queue) = @_;
+	return sql(
+		qq{SELECT to_jsonb(j) - '{id,created,queue_id,expires,run_at,enqueued_by}'::text[],
+			v.state, CASE WHEN v.run_at > '2049-01-01' THEN v.run_at END, j.expires IS NULL,
+			EXISTS (SELECT FROM jobq_internal.unique_window WHERE job_id = j.id),
+			ARRAY(SELECT (jobq.job(on_job)).payload FROM jobq.dependencies WHERE job_id = j.id ORDER BY 1)
+		FROM jobq.jobs v JOIN jobq_internal.job j ON j.id = v.job_id
+		WHERE v.queue = '$queue' ORDER BY j.id});
+}
+
+# Each call is made through the outbox and directly on the jobq server, and must give the same jobs.
+subtest 'every argument is preserved' => sub {
+	my $after = q{ARRAY[jobq.enqueue('orders', '"one"'), jobq.enqueue('orders', '"two"')]};
+	my %shared = (
+		name => q{'ship'},
+		priority => -3,
+		max_attempts => 7,
+		timeout => q{'1 day -00:01:01.25'},
+		group_lease => q{'62.375 s'},
+		expires_in => q{'876000 hours -0.125 s'});
+	my @examples = (
+		{ delay => q{'1 hour 0.875 s'}, unique_for => q{'2 hours 0.75 s'} },
+		{ run_at => q{'2050-01-02 02:30:00.75-09:30'}, after => $after, after_dead => q{'cancel'} },
+		{ delay => q{'3 hours'}, on_conflict => q{'replace'}, max_delay => q{'1 hour 0.625 s'} });
+	my %per_job = (
+		enqueue => {
+			payload => q{'{"a": null}'},
+			cost => 0,
+			headers => q{'{"h": null}'},
+			group_key => q{'g'},
+			unique_key => q{'u'}
+		},
+		enqueue_many => {
+			payloads => q{'["a", null, {"c": null}]'},
+			costs => q{'{5,NULL,0}'},
+			headers => q{'[{"h": 1}, null, {"h": null}]'},
+			group_keys => q{'{x,NULL,y}'},
+			unique_keys => q{'{u,v,w}'}
+		});
+	my $session = q{SET TimeZone = 'Asia/Kathmandu'; SET DateStyle = 'SQL, DMY';
+		SET IntervalStyle = sql_standard};
+
+	for my $function (sort keys %per_job)
+	{
+		my @tested = ('queue', 'batch', map { keys %$_ } \%shared, $per_job{$function}, @examples);
+		is( sql("SELECT unnest(proargnames[:pronargs]) FROM pg_proc WHERE oid = 'jobq.$function'::regproc
+				EXCEPT SELECT unnest('{" . join(',', @tested) . "}'::text[])"),
+			'',
+			"every argument of $function() has an example");
+		for my $n (0 .. $#examples)
+		{
+			my %given = (%shared, %{ $per_job{$function} }, %{ $examples[$n] });
+			my $arguments = join(', ', map { "$_ => $given{$_}" } sort keys %given);
+			my $queue = "$function $n";
+			create_queue($_) for $queue, "direct $queue";
+			sql("$session; SELECT jobq.$function('direct $queue', $arguments)");
+			my $before = app('SELECT clock_timestamp()');
+			app("$session; SELECT jobq.$function('$queue', $arguments)");
+			arrived("the jobs of $function() example $n arrive",
+				($function eq 'enqueue' ? 1 : 3) + ($given{after} ? 2 : 0));
+			is( stored_options($queue),
+				stored_options("direct $queue"),
+				'they equal the jobs of a direct call');
+
+			# Durations count from the application's call, except for max_delay. The upper bound
+			# allows for the time that the receiver takes to enqueue the job.
+			my %stored = (
+				delay => 'v.run_at',
+				expires_in => 'v.expires_at',
+				unique_for =>
+				  '(SELECT until FROM jobq_internal.unique_window WHERE job_id = v.job_id)');
+			my @checks = map {
+				"$stored{$_} - interval $given{$_}
+					BETWEEN '$before' AND o.enqueued_at + (v.enqueued_at - o.received_at)"
+			} grep { $given{$_} && !($_ eq 'delay' && $given{max_delay}) } sort keys %stored;
+			push @checks, "v.run_at = v.enqueued_at + $given{max_delay}" if $given{max_delay};
+			is( sql("SELECT DISTINCT "
+					  . join(', ', @checks) . "
+					FROM jobq.jobs v JOIN jobq.outbox o USING (job_id) WHERE v.queue = '$queue'"),
+				join('|', ('t') x @checks),
+				'their durations are exact');
+		}
+	}
+};
+
+subtest 'batches and rollbacks' => sub {
 	my ($state, $message) = sqlstate_of($app, q{SELECT jobq.enqueue('orders', batch => 1)});
 	is($state, '0A000', 'the outbox rejects batches');
 	app(q{BEGIN; SELECT jobq.enqueue('orders', '"rolled back"'); ROLLBACK});
-	app(q{SELECT jobq.enqueue('orders', '{"a": null}', 'ship', -3, '1 hour',
-		group_key => 'g', unique_key => 'u', max_attempts => 7, timeout => '1 min',
-		expires_in => '2 hours', headers => '{"h": null}', group_lease => '5 min')});
+	app(q{SELECT jobq.enqueue('orders', '"committed"')});
 	arrived('only the committed job arrives', 1);
-	is( sql(q{SELECT payload, name, priority, state, group_key, unique_key, max_attempts, headers,
-				run_at BETWEEN now() + interval '59 min' AND now() + interval '1 hour',
-				expires_at BETWEEN now() + interval '119 min' AND now() + interval '2 hours'
-			FROM jobq.jobs WHERE name = 'ship'}
-		),
-		'{"a": null}|ship|-3|delayed|g|u|7|{"h": null}|t|t',
-		'all enqueue() arguments are preserved');
-	app(q{SELECT jobq.enqueue('orders', '"second"', after => ARRAY[jobq.enqueue('orders', '"first"')])}
-	);
-	arrived('a job and its dependent arrive', 2);
-	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"second"'}),
-		'pending', 'an outbox job can depend on another');
 };
 
 subtest '_enqueue(), as called by the client libraries' => sub {
@@ -110,22 +184,17 @@ subtest '_enqueue(), as called by the client libraries' => sub {
 		'{"priority": "5", "headers": {"h": 1}, "timeout": null}')}
 	);
 	arrived('both _enqueue() jobs arrive', 2);
-	is( sql(q{SELECT payload, priority FROM jobq.jobs WHERE name = 'library' ORDER BY job_id}),
-		qq{"short"|1000\n"with options"|5},
+	is( sql(q{SELECT payload, priority, headers FROM jobq.jobs WHERE name = 'library' ORDER BY job_id}
+		),
+		qq{"short"|1000|\n"with options"|5|{"h": 1}},
 		'_enqueue() applies the given options and defaults the rest');
 };
 
 subtest 'enqueue_many()' => sub {
-	is( app(q{SELECT ord, status FROM jobq.enqueue_many('orders', '["a", "b", null]', 'many',
-			group_keys => '{x,NULL,y}', headers => '[null, {"h": 1}, null]')}
-		),
+	is( app(q{SELECT ord, status FROM jobq.enqueue_many('orders', '["a", "b", null]')}),
 		"1|inserted\n2|inserted\n3|inserted",
 		'enqueue_many() returns one row per job');
 	arrived('all enqueue_many() jobs arrive', 3);
-	is( sql(q{SELECT payload, group_key, headers FROM jobq.jobs WHERE name = 'many' ORDER BY job_id}
-		),
-		qq{"a"|x|\n"b"||{"h": 1}\nnull|y|},
-		'each job keeps its payload, group key and headers');
 	is(app(q{SELECT count(*) FROM jobq.enqueue_many('orders', '[]')}),
 		'0', 'an empty array enqueues no jobs');
 	for my $call (
