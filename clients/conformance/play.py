@@ -10,6 +10,7 @@ import time
 
 import psycopg2
 from adapter import Adapter, fits
+from options import OptionCheck
 from proxy import Proxy
 
 from servers import Database
@@ -185,6 +186,10 @@ class Play:
         if self.adapters[name].wait({"event": "up"}, START) is None:
             raise Failure('%s did not start: no "up" event was received' % name)
 
+    def introduction(self, name):
+        """Returns the adapter's `up` event."""
+        return next(event for event in self.adapter(name).messages if event.get("event") == "up")
+
     def boot(self, name):
         port = self.port
         if self.scenario.uses("cut", "lose", "stall", "hold", "withhold", "cancels", "statements"):
@@ -309,14 +314,23 @@ class Play:
         the number of drivers
         """
         name, queue = rest.split()
-        drivers = next(
-            event["drivers"] for event in self.adapter(name).messages if "drivers" in event
-        )
+        drivers = self.introduction(name)["drivers"]
         for driver in drivers:
             for end in ("commit", "rollback"):
                 members = {"queue": queue, "payload": [driver], "driver": driver, "end": end}
                 self.do_call("%s enqueue %s" % (name, json.dumps(members)))
         return len(drivers)
+
+    def do_options(self, rest):
+        """options A CALL ..: makes each call with every option, and reads the options back"""
+        name, *calls = rest.split()
+
+        def send(command, members):
+            return self.do_call("%s %s %s" % (name, command, json.dumps(members)))
+
+        lacks = self.introduction(name).get("lacks", [])
+        for call in calls:
+            OptionCheck(self.database, send, lacks, self.limit).run(call)
 
     def do_signal(self, rest):
         """signal A TERM|INT|KILL|STOP|CONT: sends a signal to the process"""

@@ -7,6 +7,7 @@ import threading
 import time
 
 import psycopg2
+import psycopg2.extras
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
@@ -151,6 +152,12 @@ class Database:
         cursor = self.connection.cursor()
         cursor.execute(statement)
         return cursor.fetchall() if cursor.description else []
+
+    def records(self, query):
+        """Like run(), but returns each row as a dict."""
+        with self.connection.cursor(cursor_factory=psycopg2.extras.RealDictCursor) as cursor:
+            cursor.execute(query)
+            return cursor.fetchall()
 
     def poll(self, query, seconds):
         """Repeats the query until it returns true, tolerating connection errors.

@@ -9,59 +9,44 @@ import (
 	"jobq"
 )
 
-func TestEnqueueAppliesOptions(t *testing.T) {
+// The conformance scenarios read back every option that the libraries have in common.
+func TestEnqueueManyAppliesSingleJobOptionsToEveryJob(t *testing.T) {
+	name := queue(t, "")
+	kind := jobq.Define[int]("send", name, jobq.Headers(map[string]any{"a": 1, "b": 1}))
+	must(kind.EnqueueMany(ctx, pool, []int{1, 2}, jobq.Cost(3), jobq.GroupKey("g"),
+		jobq.Headers(map[string]any{"b": 2})))
+	equal(t, "stored options", value(t, `SELECT string_agg(concat_ws(' ', cost, group_key, headers),
+		'; ') FROM jobq.jobs WHERE queue = $1`, name), `3 g {"a": 1, "b": 2}; 3 g {"a": 1, "b": 2}`)
+	ids := must(kind.EnqueueMany(ctx, pool, []int{1, 2}, jobq.UniqueKey("k")))
+	equal(t, "ID of the second job with a unique key", ids[1], ids[0])
+}
+
+func TestEnqueueRejectsInvalidPayloads(t *testing.T) {
 	name := queue(t, ", max_payload_bytes => 100")
 	kind := jobq.Define[mail]("send", name)
-	first, err := kind.Enqueue(ctx, pool, mail{"a"}, jobq.RunAt(time.Now().Add(time.Hour)),
-		jobq.UniqueKey("k"), jobq.MaxAttempts(7),
-		jobq.Timeout(time.Minute), jobq.ExpiresIn(2*time.Hour), jobq.UniqueFor(time.Second), jobq.GroupKey("g"), jobq.GroupLease(time.Minute))
-	if err != nil {
-		t.Fatal(err)
+	if _, err := kind.EnqueueMany(ctx, pool, []mail{{"a"}, {"\x00"}}); err == nil {
+		t.Error("EnqueueMany() accepted a payload with a NUL character, want an error")
 	}
-	again, err := kind.Enqueue(ctx, pool, mail{"b"}, jobq.UniqueKey("k"))
-	equal(t, "job ID for a duplicate unique key", again, first)
-	equal(t, "Enqueue() error", err, nil)
-	_, err = kind.Enqueue(ctx, pool, mail{"b"}, jobq.UniqueKey("k"),
-		jobq.OnConflict(jobq.ConflictError))
-	if err == nil {
-		t.Error("Enqueue() accepted a duplicate key with ConflictError, want an error")
-	}
-	after, err := kind.Enqueue(ctx, pool, mail{"c"}, jobq.After(first, again),
-		jobq.AfterDead(jobq.AfterDeadCancel))
-	equal(t, "Enqueue() error", err, nil)
-	equal(t, "state of a job with an unfinished dependency",
-		value(t, "SELECT state FROM jobq.job($1)", after), "pending")
-	_, err = kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(make([]byte, 200))}, {"e"}},
-		jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
-	if err == nil {
-		t.Error("EnqueueMany() accepted a payload with NUL characters, want an error")
-	}
-	big := make([]byte, 200)
-	for i := range big {
-		big[i] = 'x'
-	}
-	ids, err := kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(big)}, {"e"}},
-		jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
+	ids, err := kind.EnqueueMany(ctx, pool, []mail{{"a"}, {strings.Repeat("x", 200)}, {"c"}})
 	equal(t, "the error identifies the oversized payload",
 		strings.Contains(fmt.Sprint(err), "element 2 is too large"), true)
 	equal(t, "job IDs from a failed EnqueueMany", ids, "[]")
-	debounced := jobq.Define[mail]("", name, jobq.OnConflict(jobq.ConflictReplace),
-		jobq.Delay(time.Hour), jobq.MaxDelay(time.Hour)).
-		WithUniqueKey(func(m mail) string { return m.To })
-	for _, to := range []string{"x", ""} {
-		_, err = debounced.Enqueue(ctx, pool, mail{to}, jobq.RunAt(time.Now()))
-		equal(t, "Enqueue() error", err, nil)
-	}
-	skipped, err := kind.Enqueue(ctx, pool, mail{}, jobq.UniqueKey("x"),
-		jobq.OnConflict(jobq.ConflictSkip))
-	equal(t, "Enqueue() of a duplicate with ConflictSkip", []any{skipped, err}, "[0 <nil>]")
-	_, err = jobq.Define[func()]("", name).Enqueue(ctx, pool, nil)
-	if err == nil {
+	if _, err = jobq.Define[func()]("", name).Enqueue(ctx, pool, nil); err == nil {
 		t.Error("Enqueue() accepted a payload that is not JSON-serializable, want an error")
 	}
 }
 
-func TestBatchesSchedulesAndSignals(t *testing.T) {
+func TestDefinitionDebouncesOnlyJobsWithUniqueKey(t *testing.T) {
+	kind := jobq.Define[string]("", queue(t, ""), jobq.OnConflict(jobq.ConflictReplace),
+		jobq.Delay(time.Hour), jobq.MaxDelay(time.Hour)).
+		WithUniqueKey(func(key string) string { return key })
+	for key, want := range map[string]bool{"x": true, "": false} {
+		first, second := must(kind.Enqueue(ctx, pool, key)), must(kind.Enqueue(ctx, pool, key))
+		equal(t, fmt.Sprintf("key %q gives the same job twice", key), first == second, want)
+	}
+}
+
+func TestBatchesAndSignals(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[mail]("send", name)
 	batch, err := kind.OpenBatch(ctx, pool, mail{"all"})
@@ -78,15 +63,6 @@ func TestBatchesSchedulesAndSignals(t *testing.T) {
 	equal(t, "number of batch members",
 		value(t, "SELECT count(*) FROM jobq.dependencies WHERE job_id = $1", batch),
 		2)
-
-	equal(t, "Schedule()",
-		kind.Schedule(ctx, pool, "30 2 * * *", mail{"night"}, jobq.Timezone("Europe/Berlin"), jobq.Missed(jobq.MissedLast), jobq.Overlap(jobq.OverlapSkip)), nil)
-	equal(t, "Schedule()",
-		kind.Schedule(ctx, pool, "30 3 * * *", mail{"other"}, jobq.ScheduleName("other")), nil)
-	equal(t, "schedules",
-		value(t, "SELECT string_agg(concat_ws(' ', name, job_name, cron, timezone, missed, overlap, payload ->> 'to'), '; ' ORDER BY name DESC) FROM jobq.schedules"),
-		"send send 30 2 * * * Europe/Berlin last skip night; other send 30 3 * * * UTC skip allow other")
-	run(t, "SELECT jobq.unschedule(name) FROM jobq.schedules")
 
 	for _, want := range []string{"kept", "duplicate"} {
 		status, err := jobq.Signal(ctx, pool, batch, "paid", 30, jobq.UniqueKey("k"))

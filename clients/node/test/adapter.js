@@ -20,11 +20,12 @@ const middleware = { worker: {}, definition: {} };
 let worker;
 
 const tell = (line) => process.stdout.write(`${JSON.stringify(line)}\n`);
+const native = (value) => value?.ms ?? (value?.time ? new Date(value.time) : value);
 const camel = (options = {}) =>
 	Object.fromEntries(
 		Object.entries(options).map(([name, value]) => [
 			name.replace(/_(\w)/g, (_, letter) => letter.toUpperCase()),
-			value,
+			native(value),
 		]),
 	);
 
@@ -43,6 +44,14 @@ const define = (name, options) =>
 		...options,
 		...middleware.definition,
 	});
+
+function jobOf({ name, queue, defaults }) {
+	const options = camel(defaults);
+	for (const [option, value] of Object.entries(options)) {
+		if (Array.isArray(value)) options[option] = (payload) => value[payload];
+	}
+	return define(name ?? 'do', { queue, ...options });
+}
 
 class Undone extends Error {}
 
@@ -66,8 +75,8 @@ async function within({ driver = 'pg', end = 'commit' }, work) {
 const signed = (text) => text.replaceAll('{worker}', me);
 const odd = (text) => text.replace('{nul}', '\0').replace('{long}', 'é'.repeat(20000));
 
-async function runChildren(job, method, [name, queue, payloads, options]) {
-	const child = define('do', { queue });
+async function runChildren(job, method, [name, queue, payloads, options, defaults]) {
+	const child = jobOf({ queue, defaults });
 	const value = await job[method](name, child, payloads, camel(options));
 	tell({ event: 'stepped', job: job.id, name, value });
 }
@@ -125,6 +134,7 @@ const actions = {
 		const payload = await job.suspend(name, { timeout });
 		tell({ event: 'signal', job: job.id, name, payload });
 	},
+	suspend_until: (time, { job }) => job.suspend('timer', { runAt: native(time) }),
 	any_of: async ([wait, anyOf, timeout], { job }) => {
 		const first = await job.suspend(wait, { anyOf, timeout });
 		tell({ event: 'signal', job: job.id, name: null, payload: null, ...first });
@@ -220,14 +230,6 @@ function write(fields, message) {
 }
 
 const logger = { info: write, warn: write, error: write };
-const keyed = {
-	priority: 7,
-	maxAttempts: 9,
-	timeout: '1 hour',
-	groupKey: (payload) => `g${payload.length}`,
-	uniqueKey: (payload) => `u${payload.length}`,
-};
-const jobOf = ({ name, queue }) => define(name ?? 'do', { queue, ...(name === 'keyed' && keyed) });
 
 function seal(jobs, next) {
 	for (const job of jobs) {
@@ -331,14 +333,15 @@ const commands = {
 	enqueue_many: (c) => within(c, (tx) => jobOf(c).enqueueMany(tx, c.payloads, camel(c.options))),
 	batch: (c) =>
 		within(c, async (tx) => {
-			const job = jobOf({ queue: c.queue });
-			const batch = await job.openBatch(tx, c.payload);
-			await job.enqueueMany(tx, c.members, { batch });
+			const batch = await jobOf(c).openBatch(tx, c.payload, camel(c.options));
+			await jobOf({ queue: c.queue }).enqueueMany(tx, c.members, { batch });
 			await jobq.closeBatch(tx, batch);
 			return batch;
 		}),
-	schedule: (c) =>
-		within(c, (tx) => jobOf(c).schedule(tx, c.cron, c.payload, { name: c.schedule_name })),
+	schedule: (c) => {
+		const options = { name: c.schedule_name, ...camel(c.options) };
+		return within(c, (tx) => jobOf(c).schedule(tx, c.cron, c.payload, options));
+	},
 	signal: (c) => within(c, (tx) => jobq.signal(tx, c.job, c.name, c.payload)),
 	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobOf(c))),
 	client: (c) => within(c, (tx) => useClient(tx, c)),

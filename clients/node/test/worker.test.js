@@ -291,18 +291,15 @@ test('a definition can debounce jobs, and a skipped duplicate returns null', asy
 	assert.equal(await plain.enqueue(db, {}, { uniqueKey: '1', onConflict: 'skip' }), null);
 });
 
-test("a schedule inherits the job definition's options", async (t) => {
+test('enqueue middleware can tell that a job is being scheduled', async (t) => {
 	const mark = ([one], next) => {
 		one.headers.scheduled = one.scheduled;
 		return next();
 	};
-	const options = { groupKey: String, timeout: '1 min', aroundEnqueue: [mark] };
-	const job = defineJob('each', { queue: await queue(t), ...options });
-	await job.schedule({ query: sql }, '@yearly', 7, { headers: { a: 1 }, jitter: '1 min' });
-	const text = 'SELECT group_key, timeout::text, headers FROM jobq.schedules WHERE queue = $1';
-	assert.deepEqual(await sql(text, [job.queue]), [
-		{ group_key: '7', timeout: '00:01:00', headers: { a: 1, scheduled: true } },
-	]);
+	const job = defineJob('each', { queue: await queue(t), aroundEnqueue: [mark] });
+	await job.schedule({ query: sql }, '@yearly', 7, { headers: { a: 1 } });
+	const text = 'SELECT headers FROM jobq.schedules WHERE queue = $1';
+	assert.deepEqual(await sql(text, [job.queue]), [{ headers: { a: 1, scheduled: true } }]);
 	await sql("SELECT jobq.unschedule('each')");
 });
 

@@ -95,6 +95,18 @@ def odd(text: str) -> str:
     return text.replace("{nul}", "\0").replace("{long}", "é" * 20000)
 
 
+def native(value: Any) -> Any:
+    if isinstance(value, dict) and "ms" in value:
+        return value["ms"] * MILLISECOND
+    if isinstance(value, dict) and "time" in value:
+        return datetime.datetime.fromisoformat(value["time"])
+    return value
+
+
+def native_options(options: dict[str, Any] | None) -> dict[str, Any]:
+    return {name: native(value) for name, value in (options or {}).items()}
+
+
 async def sleep(seconds: float, job: jobq.Job) -> None:
     end = time.monotonic() + seconds
     try:
@@ -180,12 +192,14 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "suspend":
         payload = await answer_of(job.suspend(*value))
         tell(event="signal", job=str(job.id), name=value[0], payload=payload)
+    elif kind == "suspend_until":
+        await answer_of(job.suspend("timer", run_at=native(value)))
     elif kind == "any_of":
         first = await answer_of(job.suspend(value[0], value[2], any_of=value[1]))
         tell(event="signal", job=str(job.id), **(first or {"name": None, "payload": None}))
     elif kind in ("run", "run_many"):
-        step, queue, payloads, options = value
-        child = JOBS["do"]
+        step, queue, payloads, options, *defaults = value
+        child, options = job_named("do", *defaults), native_options(options)
         result = await answer_of(getattr(job, kind)(step, child, payloads, queue=queue, **options))
         tell(event="stepped", job=str(job.id), name=step, value=result)
     elif kind == "sql":
@@ -279,17 +293,6 @@ async def strict(actions: Any, job: jobq.Job) -> Any:
     return await play(actions, job)
 
 
-@jobq.job(
-    queue="unused",
-    priority=7,
-    max_attempts=9,
-    timeout="1 hour",
-    group_key=lambda payload: f"g{len(payload)}",
-    unique_key=lambda payload: f"u{len(payload)}",
-)
-def keyed(payload: list[Any]) -> None: ...
-
-
 @maybe_plain
 async def many(payloads: list[list[dict[str, Any]]], jobs: list[jobq.Job]) -> Any:
     tell(event="chunk", size=len(jobs))
@@ -344,9 +347,15 @@ def is_sealed(job: Any) -> bool:
 # Commands
 
 
-def job_named(name: str | None) -> Any:
-    known = {**JOBS, "keyed": keyed}
-    return known.get(name or "do") or jobq.Definition(lambda payload: None, "unused", name)
+def job_named(name: str | None, defaults: dict[str, Any] | None = None) -> Any:
+    name = name or "do"
+    if name in JOBS and not defaults:
+        return JOBS[name]
+    options = {
+        option: value.__getitem__ if isinstance(value, list) else value
+        for option, value in native_options(defaults).items()
+    }
+    return jobq.job(queue="unused", name=name, **options)(lambda payload: None)
 
 
 def new_worker(command: dict[str, Any]) -> jobq.Worker:
@@ -372,7 +381,7 @@ def new_worker(command: dict[str, Any]) -> jobq.Worker:
 
 def use_client(db: Any, call: str, job: str | None = None, **members: Any) -> Any:
     given = [int(job)] if job else [members[name] for name in ("queue", "key") if name in members]
-    options = members.get("options", {})
+    options = native_options(members.get("options"))
     if "timeout" in members:
         options = {"timeout": members["timeout"] / 1000}
     if "jobs" in members:
@@ -474,8 +483,8 @@ def report(subscription: Any) -> None:
 def perform(command: dict[str, Any]) -> Any:
     cmd = command["cmd"]
     name = command.get("queue")
-    options = {"queue": name, **(command.get("options") or {})}
-    job = job_named(command.get("name"))
+    options = {"queue": name, **native_options(command.get("options"))}
+    job = job_named(command.get("name"), command.get("defaults"))
     driver = command.get("driver") or "psycopg"
     rollback = command.get("end") == "rollback"
     payload = command.get("payload")
@@ -488,7 +497,7 @@ def perform(command: dict[str, Any]) -> Any:
     if cmd == "batch":
 
         def batch(db: Any) -> int:
-            opened = job.open_batch(db, payload, queue=name)
+            opened = job.open_batch(db, payload, **options)
             job.enqueue_many(db, command["members"], queue=name, batch=opened)
             jobq.close_batch(db, opened)
             return int(opened)
@@ -496,7 +505,7 @@ def perform(command: dict[str, Any]) -> Any:
         return str(transact("psycopg", URL, batch))
     if cmd == "schedule":
         given = command["cron"], payload, command.get("schedule_name")
-        transact(driver, URL, lambda db: job.schedule(db, *given, queue=name))
+        transact(driver, URL, lambda db: job.schedule(db, *given, **options))
         return None
     if cmd == "signal":
         job_id = int(command["job"])

@@ -73,35 +73,15 @@ def test_sqlmodel_sessions_emit_no_deprecation_warning(queue, jobs):
     assert jobs.column("payload") == ["committed", "committed, too"]
 
 
-def test_enqueue_options_are_stored_on_the_job(db, queue, jobs):
+def test_dates_uuids_and_integers_are_stored_as_text(db, queue):
     @jobq.job(queue=queue)
-    def send(payload: int | datetime.date): ...
+    def send(payload: datetime.date): ...
 
-    first = send.enqueue(db, 1)
-    send.enqueue(
-        db,
-        datetime.date(2026, 12, 24),
-        priority=5,
-        run_at=datetime.datetime(2050, 1, 1, tzinfo=datetime.UTC),
-        group_key=uuid.UUID(int=7),
-        unique_key=7,
-        max_attempts=2,
-        timeout=datetime.timedelta(minutes=1, microseconds=5000),
-        expires_in="99 years",
-        headers={"a": "b"},
-        on_conflict="error",
-        unique_for="1 day",
-        after=[first],
-        after_dead="run",
-        group_lease="1 min",
+    key = uuid.UUID(int=7)
+    job = jobq.get_job(
+        db, send.enqueue(db, datetime.date(2026, 12, 24), group_key=key, unique_key=7)
     )
-    row = db.execute(
-        "SELECT payload, priority, run_at::date::text, group_key, unique_key, max_attempts, headers"
-        " FROM jobq.jobs WHERE job_id > %s AND queue = %s",
-        (first, queue),
-    ).fetchone()
-    key = str(uuid.UUID(int=7))
-    assert row == ("2026-12-24", 5, "2050-01-01", key, "7", 2, {"a": "b"})
+    assert (job.payload, job.group_key, job.unique_key) == ("2026-12-24", str(key), "7")
 
 
 def test_enqueue_many_is_atomic(db, queue, jobs):
@@ -122,16 +102,6 @@ def test_definition_debounces_only_jobs_with_a_unique_key(db, queue):
     assert debounced.enqueue(db, 1) == debounced.enqueue(db, 1)
     assert debounced.enqueue(db, None) != debounced.enqueue(db, None, run_at="2050-01-01 0:00+0")
     assert jobq.job(queue=queue)(index).enqueue(db, 1, unique_key=1, on_conflict="skip") == 0
-
-
-def test_schedule_inherits_the_definition_options(db, queue):
-    @jobq.job(queue=queue, group_key=str, timeout="1 min")
-    def each(payload): ...
-
-    each.schedule(db, "@yearly", 7, headers={"a": 1}, jitter="1 min")
-    sql = "SELECT group_key, timeout::text, headers FROM jobq.schedules WHERE queue = %s"
-    assert db.execute(sql, (queue,)).fetchall() == [("7", "00:01:00", {"a": 1})]
-    db.execute("SELECT jobq.unschedule('each')")
 
 
 def test_misspelled_option_does_not_abort_the_transaction(db, queue, jobs):

@@ -5,7 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"reflect"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -13,24 +16,59 @@ import (
 	"jobq"
 )
 
-func keyed(queue string) jobq.Definition[json.RawMessage] {
-	key := func(prefix string) func(json.RawMessage) string {
-		return func(text json.RawMessage) string {
-			var list []any
-			must(json.Unmarshal(text, &list))
-			return fmt.Sprint(prefix, len(list))
-		}
+// definition returns the job definition for a command, with its defaults. A default that is a list
+// becomes a function of the payload, which is an index into that list.
+func definition(name, queue string, defaults object) jobq.Definition[json.RawMessage] {
+	fixed := maps.Clone(defaults)
+	for _, derived := range []string{"group_key", "unique_key", "cost"} {
+		delete(fixed, derived)
 	}
-	return jobq.Define[json.RawMessage]("keyed", queue, jobq.Priority(7), jobq.MaxAttempts(9), jobq.Timeout(time.Hour)).
-		WithGroupKey(key("g")).WithUniqueKey(key("u"))
+	kind := define[json.RawMessage](name, queue, options[jobq.EnqueueOption](fixed)...)
+	if keys, ok := defaults["group_key"]; ok {
+		kind = kind.WithGroupKey(byPayload[string](keys))
+	}
+	if keys, ok := defaults["unique_key"]; ok {
+		kind = kind.WithUniqueKey(byPayload[string](keys))
+	}
+	if costs, ok := defaults["cost"]; ok {
+		kind = kind.WithCost(byPayload[int](costs))
+	}
+	return kind
+}
+
+func byPayload[T any](list any) func(json.RawMessage) T {
+	return func(index json.RawMessage) T { return convert[[]T](list)[convert[int](index)] }
+}
+
+// withHeaders applies the "headers" option of enqueue_many, which has one element per job. The
+// Headers option applies to all jobs, so elements that differ have to be set by middleware.
+func withHeaders(
+	kind jobq.Definition[json.RawMessage], given object,
+) jobq.Definition[json.RawMessage] {
+	list := convert[[]object](given["headers"])
+	delete(given, "headers")
+	if len(list) == 0 {
+		return kind
+	}
+	if !slices.ContainsFunc(list, func(h object) bool { return !reflect.DeepEqual(h, list[0]) }) {
+		given["headers"] = list[0]
+		return kind
+	}
+	setHeaders := func(ctx context.Context, jobs []*jobq.NewJob, next jobq.Next) error {
+		for i, job := range jobs {
+			maps.Copy(job.Headers, list[i])
+		}
+		return next(ctx)
+	}
+	return kind.WithAroundEnqueue(setHeaders)
 }
 
 // sealing is set by the "middleware" command.
 var sealing atomic.Bool
 
 // define returns a job definition, with the sealing middleware if it has been enabled.
-func define[T any](name, queue string) jobq.Definition[T] {
-	kind := jobq.Define[T](name, queue)
+func define[T any](name, queue string, defaults ...jobq.EnqueueOption) jobq.Definition[T] {
+	kind := jobq.Define[T](name, queue, defaults...)
 	if os.Getenv("JOBQ_BACKOFF") != "" {
 		kind = kind.WithBackoff(backoff)
 	}

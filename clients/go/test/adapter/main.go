@@ -205,6 +205,9 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 			tell(object{"event": "signal", "job": fmt.Sprint(job.ID), "name": text, "payload": sent})
 		}
 		return err
+	case "suspend_until":
+		_, err := job.Suspend(ctx, "timer", time.Until(timestamp(convert[any](value))), nil)
+		return err
 	case "any_of":
 		var names []string
 		var limit string
@@ -242,12 +245,15 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 
 func runChildren(ctx context.Context, job *jobq.Job, many bool, list []json.RawMessage) (err error) {
 	var step, queue string
-	var given object
+	var given, defaults object
 	var value any
 	must(json.Unmarshal(list[0], &step))
 	must(json.Unmarshal(list[1], &queue))
 	must(json.Unmarshal(list[3], &given))
-	child := define[json.RawMessage]("do", queue)
+	if len(list) > 4 {
+		must(json.Unmarshal(list[4], &defaults))
+	}
+	child := definition("do", queue, defaults)
 	if many {
 		var payloads []json.RawMessage
 		must(json.Unmarshal(list[2], &payloads))
@@ -346,7 +352,8 @@ type command struct {
 	Payload          json.RawMessage
 	Payloads         []json.RawMessage
 	Members          []json.RawMessage
-	Options          map[string]any
+	Options          object
+	Defaults         object
 	Driver           string
 	End              string
 	ScheduleName     string `json:"schedule_name"`
@@ -377,10 +384,7 @@ func execute(c command) (result any, err error) {
 	if c.Name != nil {
 		name = *c.Name
 	}
-	kind := define[json.RawMessage](name, c.Queue)
-	if name == "keyed" {
-		kind = keyed(c.Queue)
-	}
+	kind := definition(name, c.Queue, c.Defaults)
 	var do func(db jobq.DB) error
 	switch c.Cmd {
 	case "enqueue":
@@ -391,6 +395,7 @@ func execute(c command) (result any, err error) {
 			return err
 		}
 	case "enqueue_many":
+		kind = withHeaders(kind, c.Options)
 		do = func(db jobq.DB) error {
 			ids, err := kind.EnqueueMany(ctx, db, c.Payloads,
 				options[jobq.EnqueueManyOption](c.Options)...)
@@ -399,7 +404,8 @@ func execute(c command) (result any, err error) {
 		}
 	case "batch":
 		do = func(db jobq.DB) error {
-			batch, err := kind.OpenBatch(ctx, db, c.Payload)
+			batch, err := kind.OpenBatch(ctx, db, c.Payload,
+				options[jobq.EnqueueOption](c.Options)...)
 			if err == nil {
 				_, err = kind.EnqueueMany(ctx, db, c.Members, jobq.Batch(batch))
 			}
@@ -410,11 +416,11 @@ func execute(c command) (result any, err error) {
 			return err
 		}
 	case "schedule":
-		var named []jobq.ScheduleOption
+		list := options[jobq.ScheduleOption](c.Options)
 		if c.ScheduleName != "" {
-			named = append(named, jobq.ScheduleName(c.ScheduleName))
+			list = append(list, jobq.ScheduleName(c.ScheduleName))
 		}
-		do = func(db jobq.DB) error { return kind.Schedule(ctx, db, c.Cron, c.Payload, named...) }
+		do = func(db jobq.DB) error { return kind.Schedule(ctx, db, c.Cron, c.Payload, list...) }
 	case "signal":
 		do = func(db jobq.DB) error {
 			id, err := strconv.ParseInt(c.Job, 10, 64)
@@ -577,7 +583,7 @@ func main() {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	tell(object{"event": "up", "drivers": names})
+	tell(object{"event": "up", "drivers": names, "lacks": []string{"enabled"}})
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, 64<<20)
 	for lines.Scan() {

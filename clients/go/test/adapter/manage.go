@@ -89,6 +89,9 @@ func manage(db jobq.DB, c command, id int64) (any, error) {
 	case "unschedule":
 		return jobq.Unschedule(ctx, db, c.Key)
 	case "alter_job":
+		if at, ok := c.Options["run_at"]; ok {
+			c.Options["run_at"] = timestamp(at)
+		}
 		return nil, jobq.AlterJob(ctx, db, id, fieldsOf[jobq.JobChanges](c.Options))
 	case "delete_jobs":
 		var ids []int64

@@ -375,7 +375,8 @@ def test_task_joins_a_django_transaction_only_on_the_broker_database():
 
 
 def test_task_with_an_eta_is_stored_as_a_delayed_job():
-    eta = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+    zone = datetime.timezone(datetime.timedelta(hours=5, minutes=45))
+    eta = datetime.datetime.now(zone) + datetime.timedelta(days=1)
     result = tasks.add.apply_async([1, 2], eta=eta)
     tasks.add.apply_async([3, 4], eta=eta, task_id=result.id)  # task IDs are not deduplicated
     assert jobs(result, "state, run_at") == [("delayed", eta)] * 2

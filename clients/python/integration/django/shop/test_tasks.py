@@ -153,8 +153,10 @@ class RunTasks:
         self.assertEqual(rows("SELECT * FROM jobq.verify()"), [])
 
     def test_priority_and_run_after_control_when_tasks_start(self):
-        tomorrow = timezone.now() + datetime.timedelta(days=1)
+        zone = timezone.get_fixed_timezone(345)
+        tomorrow = timezone.now().astimezone(zone) + datetime.timedelta(days=1)
         later = echo.using(run_after=tomorrow, priority=100).enqueue(0)
+        self.assertEqual(rows("SELECT max(run_at) FROM jobq.jobs"), [(tomorrow,)])
         low, high = echo.using(priority=-1).enqueue(1), echo.using(priority=1).enqueue(2)
         run_tasks()
         self.assertLess(reloaded(high).started_at, reloaded(low).started_at)
