@@ -144,11 +144,12 @@ class Play:
         self.database.run("SELECT jobq.grant_queue('%s', 'app', '{enqueue,consume}')" % name)
 
     def do_fill(self, rest):
-        """fill QUEUE NUMBER PAYLOAD: enqueues NUMBER identical jobs"""
+        """fill QUEUE NUMBER PAYLOAD: enqueues NUMBER jobs, replacing {n} with 1, 2 and so on"""
         queue, number, payload = rest.split(" ", 2)
         self.database.run(
             """SELECT count(*) FROM jobq.enqueue_many('%s', name => 'do',
-			payloads => (SELECT jsonb_agg('%s'::jsonb) FROM generate_series(1, %s)))"""
+			payloads => (SELECT jsonb_agg(replace('%s', '{n}', n::text)::jsonb)
+			FROM generate_series(1, %s) n))"""
             % (queue, payload, number)
         )
 
@@ -264,6 +265,16 @@ class Play:
         if self.adapters[name].wait(wanted, self.limit) is None:
             end = " before exiting" if self.adapters[name].ended else ""
             raise Failure("%s did not emit the expected event%s" % (name, end))
+
+    def do_each(self, rest):
+        """each A EVENT QUERY: like `heard`, once for each row, whose columns are the members"""
+        name, event, query = rest.split(" ", 2)
+        rows = self.database.records(query)
+        if not rows:
+            raise Failure("the query returned no rows")
+        for row in rows:
+            if self.adapters[name].wait(dict(row, event=event), self.limit) is None:
+                raise Failure("%s did not emit the event with %s" % (name, json.dumps(row)))
 
     def do_silent(self, rest):
         """silent A EVENT [MEMBERS]: fails if any unconsumed event matches"""

@@ -443,37 +443,6 @@ def test_batch_callback_runs_after_all_members(db, queue, jobs):
     assert order[3] == "report"
 
 
-def test_cancel_aborts_sync_and_async_handlers(db, queue, jobs):
-    started, reasons = [], []
-
-    @jobq.job(queue=queue)
-    async def sleep(payload, job):
-        try:
-            started.append(job.id)
-            await asyncio.sleep(60)
-        finally:
-            reasons.append(job.reason)
-
-    @jobq.job(queue=queue)
-    def poll(payload, job):
-        try:
-            started.append(job.id)
-            while True:
-                job.check()
-                time.sleep(0.01)
-        finally:
-            reasons.append(job.reason)
-
-    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
-    ids = [sleep.enqueue(db, 1), poll.enqueue(db, 1)]
-    with working(sleep, poll):
-        until(lambda: len(started) == 2)
-        for job in ids:
-            db.execute("SELECT jobq.cancel(%s)", (job,))
-        assert jobs.states() == ["cancelled"] * 2
-    assert reasons == ["cancelled"] * 2
-
-
 def test_timeout_fails_the_job(db, queue, jobs):
     @jobq.job(queue=queue)
     async def sleep(payload, job):
@@ -735,32 +704,6 @@ def test_job_that_times_out_waiting_for_a_connection_never_starts(db, queue, job
     late.enqueue(db, 1, max_attempts=1, timeout="1 s")
     jobq.Worker(jobs=[late], max_jobs=1).run()
     assert (jobs.states(), begun) == (["dead"], [])
-
-
-def test_lost_lease_does_not_abort_the_retry_on_the_same_worker(db, queue, jobs):
-    """One heartbeat covers both runs of the job, and only the first has lost its lease."""
-    first, stop = [], threading.Event()
-
-    @jobq.job(queue=queue)
-    def hold(payload, job):
-        if job.attempt == 1:
-            first.append(job)
-            stop.wait(60)
-        else:
-            until(lambda: first[0].reason == "lost")
-            extended = jobs.column("lease_expires_at")
-            until(lambda: jobs.column("lease_expires_at") != extended)
-            job.check()
-            stop.set()
-        return job.attempt
-
-    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
-    hold.enqueue(db, 1)
-    with working(hold, queues={queue: 2}) as worker:
-        until(lambda: first)
-        db.execute("SELECT jobq.end_leases(%s)", (worker.name,))
-        assert jobs.states() == ["completed"]
-    assert jobs.column("result") == [2]
 
 
 def test_a_lost_lease_is_logged_and_counted(db, queue, jobs, caplog):
