@@ -346,6 +346,7 @@ const commands = {
 	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobOf(c))),
 	client: (c) => within(c, (tx) => useClient(tx, c)),
 	run_all: (c) => within({ end: 'rollback' }, (tx) => runInTransaction(tx, c)),
+	shard_of: ({ job }) => jobq.shardOf(job),
 	follow: (c) => void follow(c),
 	subscribe,
 	middleware: addMiddleware,

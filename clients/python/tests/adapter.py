@@ -516,6 +516,8 @@ def perform(command: dict[str, Any]) -> Any:
         return transact(driver, URL, lambda db: use_client(db, **command))
     if cmd == "run_all":
         return transact(driver, URL, lambda db: run_in_transaction(db, command), True)
+    if cmd == "shard_of":
+        return jobq.shard_of(int(command["job"]))
     if cmd == "follow":
         threading.Thread(target=follow, args=(int(command["job"]), command["after"])).start()
         return None

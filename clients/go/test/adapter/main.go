@@ -436,6 +436,8 @@ func execute(c command) (result any, err error) {
 	case "run_all":
 		c.End = "rollback"
 		do = func(db jobq.DB) error { result, err = runInTransaction(db, c); return err }
+	case "shard_of":
+		return jobq.ShardOf(jobID(c.Job))
 	case "follow":
 		go follow(c)
 		return nil, nil
