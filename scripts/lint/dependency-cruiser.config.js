@@ -11,7 +11,7 @@ const LAYERS = {
 	dashboard: ['db', 'job', 'client'],
 	testing: ['db', 'job', 'client', 'worker'],
 };
-const ENTRY_POINTS = '^src/(index|cli)\\.ts$';
+const ENTRY_POINTS = '^src/(api|cli|index)\\.ts$';
 
 const inFolders = (folders) => `^src/(${folders.join('|')})/`;
 const KNOWN_FILES = [ENTRY_POINTS, inFolders(Object.keys(LAYERS))];
@@ -27,8 +27,7 @@ const rules = [
 		name: 'no-cycles',
 		comment: 'Move the shared code down, or declare an interface for the part that you need.',
 		from: {},
-		// index.ts re-exports itself as the default export. A longer cycle is still an error.
-		to: { circular: true, via: { pathNot: '^src/index\\.ts$' } },
+		to: { circular: true },
 	},
 	{
 		name: 'unknown-layer',

@@ -19,7 +19,7 @@ PUBLIC_SQL_NAMES = """SELECT proname FROM pg_proc WHERE pronamespace = 'jobq'::r
     UNION SELECT typname FROM pg_type WHERE typnamespace = 'jobq'::regnamespace
     UNION SELECT substr(name, 6) FROM pg_settings WHERE name LIKE 'jobq.%'"""
 LIBRARY_EXPORTS = {
-    "clients/node/src/index.ts": r"(\w+)(?=,| })",
+    "clients/node/src/api.ts": r"(\w+)(?=,| })",
     "clients/python/src/jobq/__init__.py": r'"(\w+)"',
     "clients/go/*.go": r"^(?:func |type |var |const |\t(?=Err|\w+ +\w+ = ))([A-Z]\w*)",
 }
