@@ -20,6 +20,7 @@ from pathlib import Path
 
 import programs
 from pages import read_blocks
+
 from servers import TIMEOUT, start_process
 
 PAGE = Path("doc/operations/sharding.md")

@@ -13,6 +13,7 @@ from collections import defaultdict
 from contextlib import ExitStack, contextmanager
 
 import pages
+
 from app import COMMANDS, App, CommandFailed, page_code
 from servers import TMP, becomes
 
