@@ -12,8 +12,12 @@ SELECT jobq.set_shard(4);
 ROLLBACK;
 SELECT jobq.enqueue('mail') >> 45 AS shard;
 
--- After that, only repeating the call is allowed.
+-- After that, only repeating the call is allowed, and doesn't block producers.
+BEGIN;
 SELECT jobq.set_shard(3);
+SELECT mode FROM pg_locks
+	WHERE relation = 'jobq_internal.job_block_seq'::regclass AND mode LIKE 'Share%';
+COMMIT;
 SELECT jobq.set_shard(2);
 SELECT jobq.enqueue('mail') >> 45 AS shard;
 

@@ -9,6 +9,7 @@ DECLARE
 	block bigint := (
 		SELECT CASE WHEN s.is_called THEN s.last_value ELSE 0 END
 		FROM jobq_internal.job_block_seq s);
+	last_block bigint;
 BEGIN
 	PERFORM jobq.metrics(); -- raises an error if jobq is not usable in this database
 	-- ALTER SEQUENCE checks ownership too, but its error would name an internal object.
@@ -36,9 +37,14 @@ BEGIN
 		UPDATE jobq_internal.origin
 		SET id_floor = (number::bigint << 45) + id_floor % (1::bigint << 45);
 	END IF;
-	-- Keep the sequence from running into the next shard's ID range.
-	EXECUTE format('ALTER SEQUENCE jobq_internal.job_block_seq MAXVALUE %s',
-		((number::bigint + 1) << 37) - 1);
+	-- Keep the sequence from running into the next shard's ID range. Altering it blocks producers,
+	-- so skip that if the call is merely repeated.
+	last_block := ((number::bigint + 1) << 37) - 1;
+	IF last_block <> (SELECT seqmax FROM pg_sequence
+		WHERE seqrelid = 'jobq_internal.job_block_seq'::regclass)
+	THEN
+		EXECUTE format('ALTER SEQUENCE jobq_internal.job_block_seq MAXVALUE %s', last_block);
+	END IF;
 END
 $$;
 COMMENT ON FUNCTION jobq.set_shard IS
