@@ -77,7 +77,8 @@ jobq_get_archive()
 # Export ccache's settings. Returns false if ccache is not installed, or has nowhere to write.
 jobq_configure_ccache()
 {
-	export CCACHE_DIR=$JOBQ_CACHE/ccache CCACHE_MAXSIZE=1G
+	# ccache fails on another user's subdirectories, so never share a directory.
+	export CCACHE_DIR=$JOBQ_CACHE/ccache/$UID CCACHE_MAXSIZE=1G
 	# Each build has a new directory, whose name must not be part of the cache key.
 	export CCACHE_NOHASHDIR=1
 	# Depend mode skips the preprocessor, so a cache miss costs no more than a plain compilation.

@@ -37,8 +37,7 @@ compiles()
 		installs built "$2"
 		return
 	fi
-	export CCACHE_DIR=$JOBQ_CACHE/ccache
-	ccache --zero-stats && installs built "$2" || return 1
+	jobq_configure_ccache && ccache --zero-stats && installs built "$2" || return 1
 	hits=$(ccache --print-stats | awk '$1 == "direct_cache_hit" { print $2 }')
 	echo "$((3 - hits)) files were compiled"
 	[ $((3 - hits)) = "$1" ]
