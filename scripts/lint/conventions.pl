@@ -349,7 +349,7 @@ sub layers
 
 # Limit lines to 100 columns in src/, the Python library and clients/conformance. The other
 # libraries have their own formatters. SQL and Perl files elsewhere may use 120 columns, to fit the
-# statements in tests. generated.sql is exempt because it doesn't wrap function signatures.
+# statements in tests.
 sub columns
 {
 	for my $file (all_files())

@@ -10,20 +10,17 @@ from load import COMPLETED, DATABASES, check, check_progress, run_suite, stop_an
 from servers import TMP
 
 
-def check_backup(node, group):
-    """Dumps a node with the page's command, and restores it into a database without Citus."""
-    database = DATABASES[0]
-    [command] = app.page_code("sh", "citus")
-    env = dict(os.environ, NODE_URL=node.url(database, "postgres"))
-    subprocess.run(command, shell=True, check=True, cwd=TMP, env=env)
-    node.sql("postgres", "CREATE DATABASE restored")
-    url = node.url("restored", "postgres")
-    subprocess.run(["pg_restore", "--single-transaction", "-d", url, TMP / "jobs.dump"], check=True)
+def check_backup(cluster, group):
+    """Dumps a node with the page's commands, and restores its jobs on an empty node."""
+    database, node, empty = DATABASES[0], cluster.nodes[group], cluster.add_node()
+    for command, server in zip(app.page_code("sh", "citus"), [node, empty], strict=True):
+        env = dict(os.environ, NODE_URL=server.url(database, "postgres"))
+        subprocess.run(command, shell=True, check=True, cwd=TMP, env=env)
     check(
-        node.value("restored", COMPLETED) == node.value(database, COMPLETED),
+        empty.value(database, COMPLETED) == node.value(database, COMPLETED),
         "a node's dump has its jobs",
     )
-    shard = node.value("restored", "SELECT jobq.adopt(); SELECT jobq.enqueue('ledger') >> 45")
+    shard = empty.value(database, "SELECT jobq.adopt(); SELECT jobq.enqueue('ledger') >> 45")
     check(shard == group, "a restored database keeps its shard number", shard)
 
 
@@ -66,8 +63,8 @@ def test(load):
 
     jobs = [coordinator.value(database, "SELECT count(*) FROM jobq.jobs") for database in DATABASES]
     check(not any(jobs), "the coordinator has no jobs", jobs)
-    check_backup(nodes[3], 3)
     check_problems(cluster)
+    check_backup(cluster, 3)
 
 
 run_suite(test)

@@ -8,6 +8,7 @@ import argparse
 import re
 import sys
 import threading
+import time
 import traceback
 from collections import defaultdict
 from contextlib import ExitStack, contextmanager
@@ -15,11 +16,13 @@ from contextlib import ExitStack, contextmanager
 import pages
 
 from app import COMMANDS, App, CommandFailed, page_code
-from servers import TMP, becomes
+from servers import TIMEOUT, TMP, becomes
 
 DATABASES = list(COMMANDS)
 ACCOUNTS = range(1, 25)
 SECONDS_BETWEEN_PAYMENTS = 0.3
+# Less than the 30-second timeouts that could end a healthy server's wait for a broken one.
+MAX_STALL = TIMEOUT / 6
 
 # A negative payment violates the constraint, and rolls back the job that was enqueued before it.
 # The advisory lock lets us hold up handlers in the middle of their transactions.
@@ -183,14 +186,24 @@ def by_account(servers, database, table, order):
     return amounts
 
 
-def check_progress(servers, when, jobs=20):
-    """Requires each language's workers to complete this many more jobs on each of the servers."""
-    before = {(s, db): s.value(db, COMPLETED) for s in servers for db in DATABASES}
-    for (server, database), count in before.items():
-        require(
-            becomes(lambda s=server, db=database, n=count: s.value(db, COMPLETED) >= n + jobs),
-            f"{database}: {server.name} runs jobs {when}",
-        )
+def check_progress(servers, when, jobs=20, max_stall=TIMEOUT):
+    """Requires each language's workers to complete this many more jobs on each of the servers.
+
+    They fail if they complete no job for max_stall seconds.
+    """
+    counts = {(s, db): s.value(db, COMPLETED) for s in servers for db in DATABASES}
+    targets = {key: count + jobs for key, count in counts.items()}
+    progress_at = dict.fromkeys(counts, time.monotonic())
+    while targets:
+        time.sleep(0.2)
+        for key in list(targets):
+            server, database = key
+            if (count := server.value(database, COMPLETED)) > counts[key]:
+                counts[key], progress_at[key] = count, time.monotonic()
+            is_done = count >= targets[key]
+            if is_done or time.monotonic() > progress_at[key] + max_stall:
+                require(is_done, f"{database}: {server.name} runs jobs {when}")
+                del targets[key]
 
 
 @contextmanager
@@ -213,13 +226,13 @@ def stop_and_hang(victim, others):
     check_progress([victim, *others], "at first")
     with handlers_blocked(victim):
         victim.crash()
-    check_progress(others, f"while {victim.name} is stopped", jobs=60)
+    check_progress(others, f"while {victim.name} is stopped", jobs=60, max_stall=MAX_STALL)
     victim.start()
     check_progress([victim], "after its restart")
 
     with handlers_blocked(victim):
         victim.hang()
-    check_progress(others, f"while {victim.name} hangs", jobs=OPTIONS.jobs)
+    check_progress(others, f"while {victim.name} hangs", jobs=OPTIONS.jobs, max_stall=MAX_STALL)
     victim.resume()
     check_progress([victim], "after it resumes")
 

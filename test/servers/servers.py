@@ -5,6 +5,7 @@ import os
 import pwd
 import signal
 import subprocess
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -19,6 +20,9 @@ TIMEOUT = 120 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", 1))
 # Arguments for subprocess that run a command as the servers' OS user.
 OS_USER = pwd.getpwnam(os.environ["JOBQ_OS_USER"])
 AS_SERVER = {"cwd": TMP, "user": OS_USER.pw_uid, "group": OS_USER.pw_gid}
+
+# Run the atexit callbacks if the suite is interrupted.
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 
 
 def start_process(name, command, **options):
