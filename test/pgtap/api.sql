@@ -139,7 +139,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'recheck_xid recheck_ms'),
 		('lease', 'token started lease_until deadline cancel queue_id job_ids job_tids attempts '
 			'worker group_id group_seqs draining lane session return_seq length drain_told '
-			'extended_late crashes holder'),
+			'extended_late crashes holder claim_id'),
 		('job_group', 'id queue_id group_key'),
 		('group_backlog',
 			'group_id group_seq version job_id attempt priority job_tid since crashes not_before suspended timeout'),
