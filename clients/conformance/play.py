@@ -1,5 +1,6 @@
 """Runs one scenario. README.md describes the steps."""
 
+import contextlib
 import http.client
 import json
 import os
@@ -58,6 +59,7 @@ class Play:
         self.environment = {}
         self.adapters = {}
         self.proxies = {}
+        self.transaction = None  # the connection of a `begin` step
         self.database = Database(server, database)
 
     def run(self):
@@ -157,6 +159,16 @@ class Play:
         """sql STATEMENT: runs as a superuser and returns the first column of the first row"""
         rows = self.database.run(rest)
         return rows[0][0] if rows else None
+
+    def do_begin(self, rest):
+        """begin STATEMENT: runs as a superuser, in a separate transaction that stays open"""
+        self.transaction = self.server.connect(self.database.name)
+        self.transaction.cursor().execute("BEGIN; " + rest)
+
+    def do_commit(self, rest):
+        """commit: commits the transaction that `begin` opened"""
+        with contextlib.closing(self.transaction):
+            self.transaction.cursor().execute("COMMIT")
 
     def do_until(self, rest):
         """until QUERY: waits until the query returns true"""

@@ -194,7 +194,7 @@ class Workload:
 
 # Each fault returns its limits, as a dictionary with the keys of count().
 
-NO_REPEATS = {"successes repeated": 0, "crashes while running": 0}
+NO_REPEATS = {"successes repeated": 0, "crashes while running": 0, "crashes before starting": 0}
 NO_BLAME = {"charges without a dequeue": 0}
 
 
