@@ -18,6 +18,7 @@ export type ClaimRow = [
 	steps: Record<string, unknown> | null,
 	priority: number,
 	enqueuedAt: number,
+	crashUsesAttempt: 0 | 1,
 ];
 
 export type ClaimResponse = [elapsed: number, ...rows: ClaimRow[]];

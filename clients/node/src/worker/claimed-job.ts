@@ -24,9 +24,11 @@ export class JobRun {
 	readonly steps: Record<string, unknown> | null;
 	readonly priority: number;
 	readonly enqueuedAt: number; // microseconds since the Unix epoch
+	readonly crashUsesAttempt: boolean;
 	stepError: Error | null = null; // set if a step ran, but its result can never be stored
 	queue!: QueueSlots<JobRun>; // set by Claimer; may represent a queue pattern such as "mail*"
 	leaseExpiresAt: number; // local estimate, in performance.now() time
+	waitingSince = 0; // when the job began to wait for a slot
 	startedAt = 0;
 	nextInGroup: JobRun | null = null; // the next job in the same group lease
 	hasPredecessor = false; // true if an earlier job shares its group lease
@@ -43,6 +45,8 @@ export class JobRun {
 	// The handler's transaction is completing or suspending the job, so even a progress update
 	// would block.
 	finishingInTx = false;
+	// A heartbeat has found the lease gone while finishingInTx was set.
+	missedByHeartbeat = false;
 	updates: UpdateBuffer | null = null; // created on first use
 	// If this job times out but its handler keeps running, this is the ID of the job from the same
 	// group that is held back in the meantime.
@@ -72,6 +76,7 @@ export class JobRun {
 		this.steps = row[11];
 		this.priority = row[12];
 		this.enqueuedAt = row[13];
+		this.crashUsesAttempt = row[14] === 1;
 		this.leaseExpiresAt = claimedAt + this.leaseDuration;
 	}
 

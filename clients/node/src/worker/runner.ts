@@ -3,6 +3,8 @@
 import { AsyncResource } from 'async_hooks';
 import { setImmediate, setTimeout, clearTimeout } from 'timers';
 import type { WorkerLog, LogFields } from '../client/logger';
+import { sleep } from '../db/connection';
+import { describeError } from '../db/hints';
 import { errorText, joinTruncated } from '../job/error-text';
 import type { Handler, HandlerFunction, Registration } from '../job/handlers';
 import type { AbortReason } from '../job/job';
@@ -24,7 +26,8 @@ import { PoolClosedError, runInTransaction } from './transaction';
 
 const LEASE_NOT_RENEWED = 'its lease could not be renewed in time';
 const MAX_IMMEDIATE_STARTS = 16; // claims up to this size start their jobs synchronously
-const MAX_SLOT_WAIT_MS = 200; // release prefetched jobs if no slot frees up within this time
+const MAX_SLOT_WAIT_MS = 200; // release prefetched jobs that have not started by then
+const POOL_RETRY_DELAY_MS = 1000; // how long a job keeps its slot after a pool error
 const MAX_UNHANDLED_NAMES = 100; // limit on distinct unhandled job names to log
 export const MAX_TIMER_MS = 2 ** 31 - 1;
 const COMMITTED = Symbol("completed in the handler's transaction");
@@ -245,17 +248,46 @@ export class JobRunner {
 		value: unknown,
 	): Promise<typeof COMMITTED> {
 		if (run.hasPredecessor) await this.results.flush(run); // complete a group's jobs in order
+		let began = false;
+		const poolTimer = this.#startPoolTimer(run);
 		try {
 			await runInTransaction(handler.tx!, run, this.results, (tx, transaction) => {
+				began = true;
+				clearTimeout(poolTimer);
 				this.#checkCanStart(run);
 				return resolveResult(handler.run(value, new WorkerJob(run, transaction), tx));
 			});
 		} catch (error) {
-			if (!(error instanceof PoolClosedError)) throw error;
-			this.#stopWorker(error); // all later jobs would fail too
-			throw new Snooze('1 s', error.message);
+			clearTimeout(poolTimer);
+			if (error instanceof PoolClosedError) {
+				this.#stopWorker(error); // all later jobs would fail too
+				throw new Snooze('1 s', error.message);
+			}
+			if (began) throw error;
+			this.#releaseWithoutTransaction(run, describeError(error));
+			await sleep(POOL_RETRY_DELAY_MS); // keep the slot, since the next job would fail too
+			throw error;
 		}
 		return COMMITTED;
+	}
+
+	// Releases the job before it can time out while waiting for a connection from its pool.
+	#startPoolTimer(run: JobRun): NodeJS.Timeout | undefined {
+		const wait = (run.deadline - performance.now()) / 2;
+		if (wait > MAX_TIMER_MS) return undefined;
+		const reason = "the pool had no free connection within half of the job's timeout";
+		return setTimeout(() => this.#releaseWithoutTransaction(run, reason), Math.max(wait, 0));
+	}
+
+	// Releases a job whose handler could not start because it didn't get its transaction.
+	#releaseWithoutTransaction(run: JobRun, reason: string): void {
+		if (run.leaseGone) return;
+		const text = `could not begin its transaction: ${reason}`;
+		this.#log.job('warn', run, `was released because it ${text}`);
+		run.queue.recordPoolError(reason);
+		run.abort('stop'); // don't start the handler if a connection becomes free later
+		this.claimer.discountJobs(run);
+		this.#release(run, '0', joinTruncated([text]));
 	}
 
 	// Fails the attempt when its timeout expires, even if the handler keeps running.
@@ -471,9 +503,7 @@ export class JobRunner {
 	// Releases prefetched jobs that are waiting behind slow jobs, so that other workers can run
 	// them.
 	releaseOverdue(queues: QueueSlots<JobRun>[], now: number): void {
-		const overdue = (slots: QueueSlots<JobRun>) =>
-			slots.waiting > 0 && now - slots.lastStartAt > MAX_SLOT_WAIT_MS;
-		this.releaseWaiting(queues.filter(overdue));
+		this.releaseWaiting(queues.filter((slots) => now - slots.waitingSince > MAX_SLOT_WAIT_MS));
 	}
 
 	// Logs handlers that were aborted before cutoff and are still running. Returns a queue whose

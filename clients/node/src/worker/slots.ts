@@ -6,6 +6,7 @@ const PREFETCH_WINDOW_MS = 20; // prefetch as many jobs as we expect to start wi
 const MAX_PREFETCH_BYTES = 4e6; // per queue
 const RATE_SAMPLE_MS = 5;
 const MIN_CLAIM_WAIT_MS = 20;
+const POOL_ERROR_TTL_MS = 10000; // how long health() reports a pool error
 const MAX_LOGGED_QUEUES = 10;
 
 // Returns whether name matches the queue, either exactly or as a prefix pattern such as "mail*".
@@ -46,8 +47,13 @@ export function describeQueues(queues: QueueSlots[]): string {
 	return parts.join(', ') || 'none';
 }
 
+interface WaitingJob extends ChunkMember {
+	readonly crashUsesAttempt: boolean;
+	waitingSince: number;
+}
+
 // Run is the type of the waiting jobs. Code that never handles those jobs can omit it.
-export class QueueSlots<Run extends ChunkMember = ChunkMember> {
+export class QueueSlots<Run extends WaitingJob = WaitingJob> {
 	readonly name: string;
 	retryAt = 0; // after a failed claim, skip the queue until this time
 	lastError: string | null = null; // why the last claim failed
@@ -66,7 +72,9 @@ export class QueueSlots<Run extends ChunkMember = ChunkMember> {
 	#sampleStartedAt = 0;
 	#meanJobSize = 1; // moving average that rises immediately and decays slowly
 	#meanRunTime: number | null = null; // moving average, in milliseconds
-	lastStartAt = 0;
+	#lastStartAt = 0;
+	#crashUsesAttempt = false; // true of the latest job, so probably of the next ones too
+	#poolError: { message: string; at: number } | null = null;
 
 	constructor(name: string, limit: number, maxPrefetch: number) {
 		this.name = name;
@@ -87,7 +95,28 @@ export class QueueSlots<Run extends ChunkMember = ChunkMember> {
 		return this.#ready.length - this.#readyHead;
 	}
 
+	// When the oldest waiting job arrived, or Infinity if there is none.
+	get waitingSince() {
+		return this.#ready[this.#readyHead]?.waitingSince ?? Infinity;
+	}
+
+	// Why the worker currently fails to claim or start this queue's jobs, or null.
+	get problem(): string | null {
+		const error = this.#poolError;
+		const isRecent = error !== null && performance.now() - error.at < POOL_ERROR_TTL_MS;
+		return this.lastError ?? (isRecent ? error.message : null);
+	}
+
+	// Records that a job could not get its transaction. A success doesn't clear the error, because
+	// a pool that is a few connections short serves most jobs.
+	recordPoolError(reason: string): void {
+		const message = `cannot begin transactions for queue "${this.name}": ${reason}`;
+		this.#poolError = { message, at: performance.now() };
+	}
+
 	get #maxWaiting() {
+		// If the worker were killed, prefetched jobs would use an attempt without having started.
+		if (this.#crashUsesAttempt) return 0;
 		return Math.min(this.#maxPrefetch, MAX_PREFETCH_BYTES / this.#meanJobSize);
 	}
 
@@ -123,13 +152,14 @@ export class QueueSlots<Run extends ChunkMember = ChunkMember> {
 	timeUntilFreeSlot(now: number): number {
 		return Math.max(
 			(this.#meanRunTime ?? 0) / this.limit,
-			now - this.lastStartAt,
+			now - this.#lastStartAt,
 			MIN_CLAIM_WAIT_MS,
 		);
 	}
 
 	add(run: Run, size: number, now: number): void {
-		if (this.waiting === 0) this.lastStartAt = now;
+		run.waitingSince = now;
+		this.#crashUsesAttempt = run.crashUsesAttempt;
 		this.#ready.push(run);
 		this.#meanJobSize = Math.max(size, this.#meanJobSize + (size - this.#meanJobSize) / 16);
 	}
@@ -144,7 +174,7 @@ export class QueueSlots<Run extends ChunkMember = ChunkMember> {
 			this.#readyHead = 0;
 		}
 		this.busy++;
-		this.lastStartAt = now;
+		this.#lastStartAt = now;
 		return run;
 	}
 

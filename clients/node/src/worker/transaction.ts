@@ -136,12 +136,15 @@ class JobTransaction implements JobWriter {
 	async #lockJob(run: JobRun, { isLast }: { isLast: boolean }): Promise<void> {
 		this.#checkOpen(run);
 		const hasUnsent = run.updates && (!run.lockedByTx || (isLast && run.updates.progress));
-		const postponed = hasUnsent ? this.#results.handOver(run) : [];
+		const unconfirmed = hasUnsent ? this.#results.handOver(run) : [];
 		run.lockedByTx = true;
 		if (run.updates === null) return;
-		for (const update of [...(await postponed), ...takeLog(run)]) {
-			// Omit seq: concurrent steps can write out of order, and there are no resends to
-			// deduplicate within a transaction.
+		for (const update of await unconfirmed) {
+			await this.#guardedQuery(run, ...buildStatement([update]));
+		}
+		for (const update of takeLog(run)) {
+			// Omit seq: concurrent steps can write out of order, and only this transaction sends
+			// these lines.
 			await this.#guardedQuery(run, ...buildStatement([{ ...update, seq: null }]));
 		}
 	}
