@@ -31,7 +31,7 @@ _FIND_EXTENSION_SQL = "SELECT 1 FROM pg_extension WHERE extname = 'jobq'"
 
 # A claimed job. The fields are: ID and token (both as text), name, payload, attempt, max_attempts,
 # milliseconds until lease expiry, milliseconds until the deadline, queue, group_key, headers,
-# steps, priority, and enqueued_at in microseconds since the Unix epoch.
+# steps, priority, enqueued_at in microseconds since the Unix epoch, and crash_uses_attempt.
 ClaimRow = list[Any]
 _PAYLOAD_INDEX = 3  # index in a ClaimRow
 

@@ -459,8 +459,8 @@ class Claimer(threading.Thread):
         last_by_token: dict[str, JobRun] = {}  # the last job seen in each group lease
         shortest_lease = math.inf
         for (
-            job_id, token, name, payload, attempt, max_attempts,
-            lease, deadline, queue, group_key, headers, steps, priority, enqueued_at,
+            job_id, token, name, payload, attempt, max_attempts, lease, deadline,
+            queue, group_key, headers, steps, priority, enqueued_at, _,
         ) in claimed:  # fmt: skip
             run = JobRun(
                 int(job_id),
