@@ -263,15 +263,23 @@ async def do(actions: list[dict[str, Any]], job: jobq.Job) -> Any:
     return await play(actions, job)
 
 
+# These stand in for the pool of four connections that the scenarios expect.
+POOL, PLAIN_POOL = asyncio.Semaphore(4), threading.Semaphore(4)
+
+
 @contextlib.asynccontextmanager
 async def transaction() -> Any:
-    async with await connect() as db, db.transaction():
+    async with POOL, await connect() as db, db.transaction():
         yield db
 
 
 @contextlib.contextmanager
 def plain_transaction() -> Any:
-    with psycopg.connect(URL, autocommit=True, prepare_threshold=None) as db, db.transaction():
+    with (
+        PLAIN_POOL,
+        psycopg.connect(URL, autocommit=True, prepare_threshold=None) as db,
+        db.transaction(),
+    ):
         yield db
 
 

@@ -52,6 +52,14 @@ def in_transaction(payload, job, tx):
     return tx.execute("SELECT 7").fetchone()[0]
 
 
+@jobq.job(queue="unused", tx=lambda: psycopg.connect(dbname="missing"))
+def cannot_connect(payload): ...
+
+
+@jobq.job(queue="unused", tx=lambda: time.sleep(600))
+def never_connects(payload): ...
+
+
 def _use_thread():
     """Returns this thread's job count, and any context value leaked by the previous job."""
     local.jobs = getattr(local, "jobs", 0) + 1

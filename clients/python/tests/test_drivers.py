@@ -144,6 +144,27 @@ def transactions_for_jobs():
     }
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_job_is_released_if_its_session_cannot_connect(db, queue, jobs, is_async):
+    """A session only connects when it is first used."""
+    url, begun = "postgresql+psycopg:///missing", []
+
+    async def in_loop(payload):
+        begun.append(payload)
+
+    def in_thread(payload):
+        begun.append(payload)
+
+    if is_async:
+        job = jobq.job(queue=queue, tx=async_sessionmaker(create_async_engine(url)).begin)(in_loop)
+    else:
+        job = jobq.job(queue=queue, tx=sessionmaker(create_engine(url)).begin)(in_thread)
+    job.enqueue(db, 1, max_attempts=1)
+    with working(job, queues={queue: 1}) as worker:
+        until(lambda: "cannot begin transactions" in str(worker.health()["problems"]))
+    assert (jobs.column("state"), jobs.column("attempt"), begun) == (["ready"], [0], [])
+
+
 @pytest.mark.parametrize("kind", transactions_for_jobs())
 def test_handler_writes_commit_atomically_with_the_job(db, queue, jobs, kind):
     tx, is_async, sql = transactions_for_jobs()[kind]

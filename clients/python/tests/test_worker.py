@@ -690,20 +690,20 @@ def test_context_variables_do_not_leak_between_jobs(db, queue, jobs):
     assert jobs.column("result") == ["nobody"] * 16
 
 
-def test_job_that_times_out_waiting_for_a_connection_never_starts(db, queue, jobs):
+def test_job_that_waits_too_long_for_a_connection_is_released_and_never_starts(db, queue, jobs):
     begun = []
 
     def connect_late():
-        jobs.states()
+        until(lambda: jobs.column("state") != ["active"])
         return psycopg.connect()
 
     @jobq.job(queue=queue, tx=connect_late)
     def late(payload):
         begun.append(payload)
 
-    late.enqueue(db, 1, max_attempts=1, timeout="1 s")
+    late.enqueue(db, 1, max_attempts=1, timeout="4 s")
     jobq.Worker(jobs=[late], max_jobs=1).run()
-    assert (jobs.states(), begun) == (["dead"], [])
+    assert (jobs.column("state"), jobs.column("attempt"), begun) == (["ready"], [0], [])
 
 
 def test_a_lost_lease_is_logged_and_counted(db, queue, jobs, caplog):

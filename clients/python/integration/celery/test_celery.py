@@ -21,6 +21,7 @@ from celery import Celery, chain, chord, signals
 from celery.exceptions import TaskRevokedError
 from celery.worker.consumer.mingle import Mingle
 from conftest import LIMIT, as_superuser, kill, sql, until
+from jobq._db.connection import Connection
 from jobq.celery import _bindings, _receiver
 from jobq.celery._receiver import Receiver
 from jobq.errors import ServerError
@@ -740,6 +741,53 @@ def test_prefetched_tasks_are_released_if_the_consumer_stalls():
         counts = "SELECT ready, active, completed_total FROM jobq.queues WHERE queue = 'quick'"
         until(lambda: sql(counts) == [(2000, 1, 1000)])
     assert sql(counts) == [(2001, 0, 1000)]
+
+
+def test_one_attempt_tasks_are_not_prefetched_beyond_the_prefetch_count():
+    with kombu.Connection(URL) as connection, connection.SimpleQueue("once") as queue:
+        sql("SELECT jobq.alter_queue('once', max_attempts => 1)")
+        queue.consumer.qos(prefetch_count=1)
+        queue.put("first")
+        sql(
+            "SELECT count(jobq.enqueue(queue, payload))"
+            " FROM (SELECT * FROM jobq.jobs WHERE queue = 'once') job, generate_series(1, 300)"
+        )
+        for _ in range(200):
+            queue.get(timeout=LIMIT).ack()
+        queue.get(timeout=LIMIT)
+        counts = "SELECT active, completed_total FROM jobq.queues WHERE queue = 'once'"
+        until(lambda: sql(counts) == [(1, 200)])
+        # Jobs that have never been claimed are still in lane 1, the lane for new jobs.
+        unclaimed = as_superuser(
+            "SELECT count(*) FROM jobq_internal.ready r JOIN jobq.jobs j ON j.job_id = r.seq"
+            " WHERE lane = 1 AND j.queue = 'once'"
+        )
+    assert unclaimed == [(100,)]
+
+
+@pytest.mark.parametrize("consuming", [True, False])
+def test_claim_whose_response_is_lost_is_undone(monkeypatch, consuming):
+    name, receive, lost = f"lost-{consuming}", Connection.receive, []
+    state = f"SELECT state, attempt FROM jobq.jobs WHERE queue = '{name}'"
+
+    def lose_first_claim(connection):
+        if not lost and "_dequeue_any($1, $2" in connection._sql:
+            lost.append(True)
+            until(lambda: sql(state) == [("active", 1)])
+            raise connection._close_with_error("the connection was lost")
+        return receive(connection)
+
+    with kombu.Connection(URL) as connection, connection.SimpleQueue(name) as queue:
+        sql("SELECT jobq.alter_queue(%s, lease => '1 hour', max_attempts => 1)", name)
+        queue.put(1)
+        monkeypatch.setattr(Connection, "receive", lose_first_claim)
+        if not consuming:
+            with pytest.raises(connection.connection_errors):
+                queue.get_nowait()
+            until(lambda: sql(state) == [("ready", 0)])
+        queue.get(timeout=LIMIT).ack()
+        until(lambda: sql(state) == [("completed", 1)])
+    assert lost
 
 
 def test_idle_consumer_stops_polling_but_still_gets_jobs_and_renews_leases():

@@ -45,6 +45,9 @@ _MESSAGE_FIELDS = (
 # read-only server or a missing extension. Reconnecting may reach a healthy server.
 _RECONNECT_SQLSTATES = ("08", "25006", "3F000", "42883", "55000", "57P")
 
+# The server's ordinary errors roll the statement back, but these can also follow its commit.
+_DISCONNECT_SQLSTATES = ("08", "57P")
+
 # These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
 # code means that the request is unsupported.
 _NEEDS_READ_COMMITTED = ("jobq._dequeue_any(", "jobq.wait(")
@@ -127,6 +130,8 @@ class Connection:
         self._server_error: ServerError | None = None
         self._backoff = 0.0
         self.sent_at = 0.0  # when the last statement was sent
+        # The last statement was sent, but we have received neither its rows nor its rejection.
+        self.may_have_committed = False
         self.last_error: str | None = None  # latest failure; cleared by a successful call
         self.failed_at = float("-inf")  # when last_error was last set
         # Behind a connection pooler, each transaction may run in a different server session.
@@ -214,6 +219,7 @@ class Connection:
 
         Raises `ConnectionLost`, or `ServerError` if the statement cannot be prepared.
         """
+        self.may_have_committed = False
         pg = (self._connection or self._connect()).pgconn
         self._sql = sql
         encoded = [None if v is None else v.encode(errors="replace") for v in values]
@@ -223,6 +229,7 @@ class Connection:
         else:
             send = pg.send_query_prepared
             statement = self._prepared_statements.get(sql) or self._prepare(pg, sql, timeout)
+        self.may_have_committed = True
         if self.overrides_isolation:
             self._start_statement(timeout, _send_read_committed, pg, send, statement, encoded)
         else:
@@ -309,11 +316,12 @@ class Connection:
         if pg.status == _CONNECTION_BAD:
             raise self._close_with_error(self._server_error or "the connection was lost")
         if self._server_error is not None:
+            self.may_have_committed &= self._server_error.sqlstate.startswith(_DISCONNECT_SQLSTATES)
             self._pooler_detected |= self._server_error.sqlstate in _SESSION_CHANGED_SQLSTATES
             if self._requires_reconnect(self._server_error.sqlstate):
                 raise self._close_with_error(self._server_error)
             raise self._server_error
-        rows, self._rows = self._rows, []
+        rows, self._rows, self.may_have_committed = self._rows, [], False
         return rows
 
     def _requires_reconnect(self, state: str) -> bool:

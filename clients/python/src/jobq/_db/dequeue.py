@@ -21,9 +21,11 @@ CLAIM_WAIT = 1.0  # seconds that a claim waits for a job before the worker goes 
 IDLE_WAIT = 30.0  # maximum duration of an idle worker's jobq.wait() call, in seconds
 POLL_INTERVAL = 0.25  # how often to check whether jobq.wait() should be cancelled, in seconds
 
-# Parameters: queues, max_jobs, worker, wait, max_each, group_batch_each and groups. The statement
-# is kept short, because behind a pooler the server has to parse and plan it on every call.
-CLAIM_SQL = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_CLAIM_BYTES}, $6)"
+# Parameters: queues, max_jobs, worker, wait, max_each, group_batch_each, groups and claim_id. The
+# statement is kept short, because behind a pooler the server parses and plans it on every call.
+CLAIM_SQL = (
+    f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_CLAIM_BYTES}, $6, $8)"
+)
 # A dry run: claims no jobs, but fails with the same error as a real claim would.
 PROBE_SQL = "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)"
 _WAIT_SQL = "CALL jobq.wait($1, $2, $3, NULL)"

@@ -79,6 +79,14 @@ def in_transaction(db: Any) -> bool:
     return bool(getattr(db, "in_atomic_block", True))  # Django
 
 
+def connect_session(db: Any) -> Any:
+    """Makes a SQLAlchemy session check out its connection now, instead of at its first query.
+
+    Returns an awaitable if the session is async. Does nothing for other kinds of `db`.
+    """
+    return db.connection() if hasattr(db, "get_bind") else None
+
+
 def _is_sqlalchemy(db: Any) -> bool:
     return hasattr(db, "get_bind") or hasattr(db, "exec_driver_sql")
 

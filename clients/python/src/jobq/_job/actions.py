@@ -39,8 +39,10 @@ class Action(enum.IntEnum):
     FLUSH = enum.auto()
     # Sent before a transactional handler locks its job, to flush the job's buffered log lines and
     # cost. If the handler's transaction already holds the lock, the response returns those updates
-    # instead, and the handler must write them itself.
+    # instead, as (action, *arguments) rows, and the handler must write them itself.
     HAND_OVER = enum.auto()
+    # Never queued. Makes a pending HAND_OVER respond now, with all updates that may not be stored.
+    END_HAND_OVER = enum.auto()
     QUERY = enum.auto()  # any statement, followed by its parameters; never batched
 
 
@@ -112,7 +114,7 @@ _ACTION_STATEMENTS = {
 def build_statement(action: Action, rows: Iterable[Sequence[Any]]) -> tuple[str, list[str | None]]:
     """Returns the SQL and parameters for a batch of (job ID, token, *arguments) rows.
 
-    Not valid for COMPLETE, FLUSH or HAND_OVER.
+    Not valid for COMPLETE, FLUSH, HAND_OVER or END_HAND_OVER.
     """
     if action is Action.QUERY:
         ((_, _, sql, *parameters),) = rows

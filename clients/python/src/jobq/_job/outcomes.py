@@ -20,6 +20,7 @@ class Release(NamedTuple):
     reason: str | None = None
     unhandled: bool = False  # the worker has no handler for the job; the delay is chosen later
     cool_down: tuple[str, str | None] | None = None  # (queue, group key) to cool down for `delay`
+    pool_error: str | None = None  # why the job could not get its transaction
 
 
 class NoHandler(Exception):
@@ -30,5 +31,6 @@ Outcome = Complete | Fail | Release
 # If we have no handler for a job, we release it, since a newer worker may be able to run it.
 RELEASE_UNHANDLED = Release(unhandled=True)
 LEASE_NOT_RENEWED = Release(reason="its lease could not be renewed in time")
+NO_FREE_CONNECTION = "the pool had no free connection within half of the job's timeout"
 COMPLETED = Complete(None)
 COMMITTED = Complete(None)  # already completed in the handler's transaction

@@ -160,9 +160,11 @@ class JobRun:
         "abort_reason",
         "aborted_at",
         "attempt",
+        "awaiting_tx",
         "blocked_job_id",
         "call_in_tx",
         "chunk",
+        "crash_uses_attempt",
         "deadline",
         "definition",
         "enqueued_at",
@@ -177,14 +179,17 @@ class JobRun:
         "lease_gone",
         "locked_by_tx",
         "max_attempts",
+        "missed_by_heartbeat",
         "name",
         "next_in_group",
+        "on_tx_state",
         "outcome",
         "outcome_rejected",
         "prefetched_lookup",
         "priority",
         "queue",
         "queue_pattern",
+        "released_without_tx",
         "returned_awaitable",
         "started_at",
         "step_error",
@@ -194,13 +199,18 @@ class JobRun:
         "task_error",
         "timeout_ms",
         "token",
+        "tx_deadline",
         "updates",
+        "waiting_since",
         "writer",
     )
 
     definition: BaseDefinition[Any]
     queue_pattern: str  # the configured queue name or pattern that matched this job
     writer: JobWriter
+    crash_uses_attempt: bool
+    waiting_since: float  # when a prefetched job began to wait for a slot
+    tx_deadline: float  # while `awaiting_tx` is set, when to give up and release the job
     # Set if the handler suspended the job in its own transaction, which takes effect on commit.
     suspended: bool
 
@@ -259,6 +269,12 @@ class JobRun:
         self.locked_by_tx = False
         # The handler's transaction is finishing the job, so progress updates would block on it.
         self.finishing_in_tx = False
+        self.missed_by_heartbeat = False  # a heartbeat found the lease gone while finishing_in_tx
+        self.awaiting_tx = False  # the handler can't start until it gets its transaction
+        self.released_without_tx = False
+        # Tells the worker that `awaiting_tx` or `finishing_in_tx` has changed. None in tests that
+        # run jobs without a worker.
+        self.on_tx_state: Callable[[JobRun], None] | None = None
         # If this job timed out but its handler is still running, the ID of the job from the same
         # group that we are holding back.
         self.blocked_job_id: int | None = None
@@ -312,6 +328,22 @@ class JobRun:
             self.updates = self.updates or UpdateBuffer()
         self.updates.add(lines, cost, progress)
         self.writer.on_update_buffered(self)
+
+    def set_awaiting_tx(self, awaiting: bool) -> None:
+        """Starts or ends the wait for a transaction, which may take half of the remaining time.
+
+        This is a no-op without a worker, so that a test sees the error instead of a released job.
+        """
+        if self.on_tx_state is not None and awaiting != self.awaiting_tx:
+            self.tx_deadline = (time.monotonic() + (self.deadline or float("inf"))) / 2
+            self.awaiting_tx = awaiting
+            self.on_tx_state(self)
+
+    def set_finishing_in_tx(self, finishing: bool) -> None:
+        if finishing != self.finishing_in_tx:
+            self.finishing_in_tx = finishing
+            if self.on_tx_state is not None:
+                self.on_tx_state(self)
 
     def raise_step_error(self) -> None:
         """Raises `step_error` again, in case the handler has caught it."""

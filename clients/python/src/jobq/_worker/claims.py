@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from .. import _text
 from .._db import dequeue
-from .._db.connection import Connection, Url
+from .._db.connection import Connection, ConnectionLost, Url
 from .._db.dequeue import CLAIM_WAIT, IDLE_WAIT, PROBE_SQL, ClaimRow
 from .._job.outcomes import RELEASE_UNHANDLED, Release
 from .._job.run import JobRun
@@ -24,6 +24,7 @@ from ..errors import ServerError, Stuck
 from .claim_reader import AsyncClaimReader
 from .handler_registry import Definitions, HandlerRegistry
 from .limits import WorkerLimits
+from .lost_claims import UNDO_INTERVAL, LostClaims, new_claim_id
 from .report import WorkerReporter
 from .results import ResultWriter
 from .slots import MAX_SLOT_WAIT, PREFETCH_WINDOW, QueueSlots, SlotManager, SpareTask
@@ -93,6 +94,7 @@ class Claimer(threading.Thread):
         super().__init__(name="jobq claims", daemon=True)
         self.connection = Connection(url, "fetching jobs", worker)
         self.connection.session_liveness = options.session_liveness
+        self.lost_claims = LostClaims(self.connection)
         self.last_claim_at: float | None = None
         self.unhandled_names: set[str] = set()  # job names that we have no handler for
         self.extension_verified = False
@@ -183,7 +185,7 @@ class Claimer(threading.Thread):
             self._slots_by_queue = {name: q.limit for name, q in self._queues.items()}
             self._finished_at_sample_start = {q: q.finished_count for q in self._queues.values()}
             self._idle = False
-        if not self._queues and self.connection.last_error is not None:
+        if not self._queues and self.connection.last_error and self.lost_claims.is_empty():
             # With no queues, we make no claims, so ping the server to detect that it has recovered.
             self.connection.query("SELECT", timeout=5)
 
@@ -217,6 +219,8 @@ class Claimer(threading.Thread):
             self._next_heartbeat_at = self._earliest_expiry = float("inf")
         elif now >= self._next_heartbeat_at:
             self._heartbeat(now)
+        if self.lost_claims.is_due(now):
+            self._undo_lost_claims()
         self._slots.capacity_available.clear()
         if self._closing:  # clear() may have discarded the wakeup from close()
             return
@@ -232,6 +236,7 @@ class Claimer(threading.Thread):
         queues = self._queues_with_capacity(now)
         if not queues:
             limit = MAX_SLOT_WAIT if any(q.waiting for q in self._queues.values()) else 1
+            limit = limit if self.lost_claims.is_empty() else min(limit, UNDO_INTERVAL)
             self._slots.capacity_available.wait(max(0.0, min(self._next_heartbeat_at - now, limit)))
             return
         self.claiming = True
@@ -239,7 +244,7 @@ class Claimer(threading.Thread):
             # Recheck after setting the flag, or a concurrent shutdown could miss this claim.
             if self._slots.stopping:
                 return
-            if self._limits.until_empty and not self._slots.claimed:
+            if self._limits.until_empty and not self._slots.claimed and self.lost_claims.is_empty():
                 self._claim_or_exit(queues, now)
             elif self._idle and not self._has_errors(queues):
                 self._wait_for_job(queues)
@@ -247,6 +252,15 @@ class Claimer(threading.Thread):
                 self._claim(queues, self._wait_timeout(queues, now), now)
         finally:
             self.claiming = False
+
+    def _undo_lost_claims(self) -> None:
+        try:
+            self.lost_claims.undo()
+        except ConnectionLost:
+            # The claims probably got no jobs, so they are not worth delaying a shutdown.
+            if self._slots.stopping and not self._slots.claimed:
+                self.lost_claims.clear()
+            raise
 
     # Claiming jobs
 
@@ -258,7 +272,7 @@ class Claimer(threading.Thread):
         if now - self._sample_started_at < PREFETCH_WINDOW:
             return
         for slots in self._queues.values():
-            limit = min(slots.max_prefetch, MAX_PREFETCH_BYTES / self._mean_job_size)
+            limit = min(slots.max_waiting(), MAX_PREFETCH_BYTES / self._mean_job_size)
             finished = slots.finished_count - self._finished_at_sample_start.get(slots, 0)
             slots.prefetch = int(
                 min(limit, finished * PREFETCH_WINDOW / (now - self._sample_started_at))
@@ -269,7 +283,7 @@ class Claimer(threading.Thread):
         self._sample_started_at = now
 
     def _queues_with_capacity(self, now: float) -> list[QueueSlots]:
-        if self._slots.stopping or self._slots.capacity() < 1:
+        if self._slots.stopping or self._slots.capacity() < 1 or self.lost_claims.is_full():
             return []
         return [q for q in self._queues.values() if q.has_capacity() and q.retry_at <= now]
 
@@ -297,13 +311,15 @@ class Claimer(threading.Thread):
         if len(queues) > MAX_CLAIM_QUEUES:  # a long wait would starve the queues outside this claim
             return 0.1 if self._empty_windows * MAX_CLAIM_QUEUES >= len(queues) else 0
         max_wait = 0.05 if self._limits.until_empty else CLAIM_WAIT
+        if not self.lost_claims.is_empty():
+            max_wait = min(max_wait, UNDO_INTERVAL)
         wait_timeout = min(max_wait, self._next_heartbeat_at - now)
         for q in self._queues.values():
             # A full queue is left out of the claim, so stop waiting when we expect one of its slots
             # to free up.
             if not q.has_capacity():
                 wait_timeout = min(wait_timeout, max(0.01, q.mean_run_time / max(1, q.limit)))
-            elif q.waiting:
+            if q.waiting:
                 wait_timeout = min(wait_timeout, MAX_SLOT_WAIT)
         return max(0, wait_timeout)
 
@@ -335,6 +351,7 @@ class Claimer(threading.Thread):
             self._limits.max_jobs - self._limits.claimed_jobs,
             self._slots.capacity(),
         )
+        claim_id = new_claim_id()
         params = (
             _text.array_literal(q.name for q in window),
             str(min(sum(capacities), max_jobs)),
@@ -343,6 +360,7 @@ class Claimer(threading.Thread):
             _text.array_literal(capacities),
             _text.array_literal(q.group_batch_size() for q in window),
             self._groups,
+            claim_id,
         )
         self._idle = False
         timeout = self._response_timeout(wait_timeout)
@@ -352,6 +370,10 @@ class Claimer(threading.Thread):
         except ServerError as error:
             self._find_failing_queues(window, error, now)
             return
+        except ConnectionLost:
+            if self.connection.may_have_committed:
+                self.lost_claims.add(claim_id)
+            raise
         size, count = self._last_claim_size
         self.last_claim_at = now = time.monotonic()
         for q in window:
@@ -367,7 +389,8 @@ class Claimer(threading.Thread):
             size / count, self._mean_job_size + (size / count - self._mean_job_size) / 8
         )
         for q in window:
-            q.prefetch = min(q.prefetch, int(MAX_PREFETCH_BYTES / self._mean_job_size))
+            limit = min(q.max_waiting(), int(MAX_PREFETCH_BYTES / self._mean_job_size))
+            q.prefetch = min(q.prefetch, limit)
 
     def _await_jobs(self) -> None:
         """Waits for the claim's response, and dispatches its jobs to the slots."""
@@ -458,9 +481,10 @@ class Claimer(threading.Thread):
         heads: list[JobRun] = []
         last_by_token: dict[str, JobRun] = {}  # the last job seen in each group lease
         shortest_lease = math.inf
+        on_tx_state = self._slots.on_tx_state
         for (
             job_id, token, name, payload, attempt, max_attempts, lease, deadline,
-            queue, group_key, headers, steps, priority, enqueued_at, _,
+            queue, group_key, headers, steps, priority, enqueued_at, crash_uses_attempt,
         ) in claimed:  # fmt: skip
             run = JobRun(
                 int(job_id),
@@ -477,7 +501,8 @@ class Claimer(threading.Thread):
             run.lease_expires_at = claimed_at + run.lease_duration
             if run.lease_duration < shortest_lease:
                 shortest_lease = run.lease_duration
-            run.writer = self._results
+            run.crash_uses_attempt = crash_uses_attempt == 1
+            run.writer, run.on_tx_state = self._results, on_tx_state
             run.queue_pattern = (
                 queue
                 if queue in self._slots.active_queues
@@ -572,9 +597,20 @@ class Claimer(threading.Thread):
         self._earliest_expiry = now + shortest_lease
         for run, status in statuses:
             if status == "lost":
-                self._slots.abort(run, "lost")
+                self._on_lease_missing(run)
             elif status == "cancel":
                 self._slots.abort(run, "cancelled")
             elif status == "drain" and not run.started_at:
                 # Skip unstarted jobs, so that the group is released when its current job finishes.
                 self._slots.abort(run, "stop")
+
+    def _on_lease_missing(self, run: JobRun) -> None:
+        """Aborts a job whose lease is gone, unless its own transaction may have just finished it.
+
+        A heartbeat can overtake the response to a transactional handler's COMMIT, so that response
+        has until the next heartbeat to arrive.
+        """
+        if run.finishing_in_tx and not run.missed_by_heartbeat:
+            run.missed_by_heartbeat = True
+        elif not run.lease_gone:
+            self._slots.abort(run, "lost")

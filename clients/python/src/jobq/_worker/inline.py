@@ -85,7 +85,7 @@ class _InlineRunner:
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         if action is Action.HAND_OVER:
             future: concurrent.futures.Future[Rows] = concurrent.futures.Future()
-            future.set_result([update.values for update in updates.take_log(run)])
+            future.set_result(updates.as_rows(updates.take_log(run)))
             return future
         if action is Action.FLUSH:
             return self._execute([])

@@ -11,7 +11,6 @@ from .._db.connection import Connection, Rows
 from .._job.actions import Action, build_statement
 from .._job.run import JobRun
 
-RESPONSE_TIMEOUT = 30  # seconds
 OUTCOME_ACTIONS = frozenset(
     {Action.COMPLETE, Action.FAIL, Action.RELEASE, Action.RELEASE_UNHANDLED}
 )
@@ -33,37 +32,41 @@ class Operation:
 
 
 def query_batch(
-    connection: Connection, sql: str, values: Sequence[str | None], lock_timeout: int
+    connection: Connection,
+    sql: str,
+    values: Sequence[str | None],
+    lock_timeout: int,
+    timeout: float,
 ) -> Rows:
-    """Runs a statement with a lock timeout in milliseconds."""
+    """Runs a statement with a lock timeout in milliseconds, and a response timeout in seconds."""
     # The WHERE clause is evaluated before the subquery. The prefix must match
     # _STATEMENTS_TO_PREPARE in connection.py.
     with_lock_timeout = (
         f"SELECT * FROM ({sql}) limited"
         f" WHERE (SELECT set_config('lock_timeout', ${len(values) + 1}, true)) <> ''"
     )
-    return connection.query(with_lock_timeout, *values, str(lock_timeout), timeout=RESPONSE_TIMEOUT)
+    return connection.query(with_lock_timeout, *values, str(lock_timeout), timeout=timeout)
 
 
-def send_batch(connection: Connection, batch: list[Operation], lock_timeout: int) -> Rows:
+def send_batch(
+    connection: Connection, batch: list[Operation], lock_timeout: int, timeout: float
+) -> Rows:
     """Sends operations that have the same action in a single statement, and returns its rows."""
     action = batch[0].action
-    if action is Action.FLUSH:
-        return []
     if action is Action.COMPLETE:
-        return _complete(connection, batch, lock_timeout)
+        return _complete(connection, batch, lock_timeout, timeout)
     sql, values = build_statement(action, [(op.run.id, op.run.token, *op.values) for op in batch])
-    return query_batch(connection, sql, values, lock_timeout)
+    return query_batch(connection, sql, values, lock_timeout, timeout)
 
 
-def _complete(connection: Connection, batch: list[Operation], lock_timeout: int) -> Rows:
+def _complete(
+    connection: Connection, batch: list[Operation], lock_timeout: int, timeout: float
+) -> Rows:
     ids = "{" + ",".join([str(op.run.id) for op in batch]) + "}"
     tokens = "{" + ",".join([op.run.token for op in batch]) + "}"
     results = [op.values[0] for op in batch]
     text = "[" + ",".join([result or "null" for result in results]) + "]" if any(results) else None
-    rows = connection.query(
-        _COMPLETE_SQL, ids, tokens, text, str(lock_timeout), timeout=RESPONSE_TIMEOUT
-    )
+    rows = connection.query(_COMPLETE_SQL, ids, tokens, text, str(lock_timeout), timeout=timeout)
     if rows[0][0] is None:
         return []
     return [(str(position), status, None) for position, status in json.loads(rows[0][0])]

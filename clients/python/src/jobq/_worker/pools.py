@@ -1,6 +1,6 @@
 """Matches a worker's concurrency to the pools that its transactional handlers use.
 
-With more slots than connections, jobs would wait for the pool and fail when it times out.
+With more slots than connections, jobs would spend their timeout waiting for the pool.
 """
 
 from __future__ import annotations

@@ -26,12 +26,17 @@ from .._job.outcomes import Complete, Fail, Release
 from .._job.run import JobRun
 from ..errors import ServerError, sqlstate
 from .backoff import log_invalid_retry_delay
-from .operations import OUTCOME_ACTIONS, RESPONSE_TIMEOUT, Operation, send_batch
+from .operations import OUTCOME_ACTIONS, Operation, send_batch
 from .postponed import AUTO_LOCK_TIMEOUT, MIN_LOCK_TIMEOUT, PostponedOperations
-from .updates import UpdateScheduler, batch_by_size, split_update, take_log
+from .updates import UpdateScheduler, as_rows, batch_by_size, split_update, take_log, take_progress
 
 log = logging.getLogger("jobq")
 
+# Replace a silent connection before the finished jobs time out. While the server is slow, wait
+# longer, or we would keep resending statements that it is still working on. All are in seconds.
+RESPONSE_TIMEOUT = 5
+SLOW_RESPONSE_TIMEOUT = 30
+SLOW_RESPONSE = 2.5
 MAX_LAG = 1.0  # stop claiming while an operation has been pending for this many seconds
 MAX_UNSENT_OPERATIONS = 10_000  # stop claiming above this many pending and postponed operations
 # Give up on an operation after this many transient errors. Job outcomes are retried without limit.
@@ -65,6 +70,12 @@ class ResultWriter(threading.Thread):
         self._round_queued_at: float | None = None  # _queued_at for the round in progress
         self._postponed = PostponedOperations()
         self._updates = UpdateScheduler()
+        # A handler's thread can end a hand-over while we are blocked in a statement. This lock
+        # protects the next two fields, and must be held to take updates from a job's buffer.
+        self._hand_over_lock = threading.Lock()
+        self._hand_overs: dict[JobRun, Operation] = {}  # those that still need a response
+        self._unconfirmed: dict[Operation, None] = {}  # updates taken but not yet stored, in order
+        self._is_server_slow = False  # the last statement took longer than SLOW_RESPONSE
         self._closing = False
         self._abandoned = threading.Event()
         # When the job that we most recently released for lack of a handler becomes due again.
@@ -86,11 +97,12 @@ class ResultWriter(threading.Thread):
         outcome = run.outcome
         assert outcome is not None
         if type(outcome) is Release:
-            self._release(run, outcome)
+            self.release(run, outcome)
         else:
             self._add(Operation(_ACTION_BY_OUTCOME[type(outcome)], run, outcome))
 
-    def _release(self, run: JobRun, outcome: Release) -> None:
+    def release(self, run: JobRun, outcome: Release) -> None:
+        """Queues the job's release, regardless of `run.outcome`."""
         if outcome.cool_down is not None:
             self._add(Operation(Action.COOL_DOWN, run, (*outcome.cool_down, outcome.delay)))
         if outcome.unhandled:
@@ -105,13 +117,37 @@ class ResultWriter(threading.Thread):
         reply = operation.reply = concurrent.futures.Future()
         # Mark the future as running, so that cancelling the handler's task doesn't cancel it too.
         reply.set_running_or_notify_cancel()
-        if action is Action.HAND_OVER and run.updates is None:
+        if action is Action.END_HAND_OVER:
+            self._end_hand_over(run)
+            reply.set_result([])
+        elif action is not Action.HAND_OVER:
+            self._add(operation)
+        elif run.updates is None:
             # With nothing to send, the handler need not wait for other jobs' statements.
             run.locked_by_tx = True
             reply.set_result([])
         else:
+            with self._hand_over_lock:
+                self._hand_overs[run] = operation
             self._add(operation)
         return reply
+
+    def _end_hand_over(self, run: JobRun) -> None:
+        """Responds to the job's pending hand-over, if any, with the updates we have yet to store.
+
+        We still send those that we had taken. That is harmless, because the server ignores log
+        lines whose seq it has seen.
+        """
+        with self._hand_over_lock:
+            if (operation := self._hand_overs.pop(run, None)) is None:
+                return
+            run.locked_by_tx = True
+            updates = [update for update in self._unconfirmed if update.run is run]
+            for update in updates:
+                del self._unconfirmed[update]
+            updates += take_log(run) + take_progress(run)
+        assert operation.reply is not None
+        operation.reply.set_result(as_rows(updates))
 
     def _add(self, operation: Operation) -> None:
         # No lock is needed. We set the time before put(), and _take_pending() clears it after
@@ -152,10 +188,9 @@ class ResultWriter(threading.Thread):
         while not self._closing or not self._pending.empty():
             self._send_round()
         if self._still_running:
-            self._send_all(
-                [update for run in self._still_running for update in take_log(run)],
-                AUTO_LOCK_TIMEOUT,
-            )
+            with self._hand_over_lock:
+                updates = [update for run in self._still_running for update in take_log(run)]
+            self._send_all(updates, AUTO_LOCK_TIMEOUT)
             self._release_running(self._still_running, "1s")
         while self._postponed.count and not self._abandoned.is_set():
             self._send_round()
@@ -163,11 +198,14 @@ class ResultWriter(threading.Thread):
 
     def _send_round(self) -> None:
         operations = self._take_pending()
-        for op in [op for op in operations if op.run.updates is not None]:
-            operations += self._updates.take(op.run, with_progress=op.action not in _STEP_ACTIONS)
-        if self._updates.runs:
-            operations += self._updates.take_due(self._postponed.has)
-        self._send_all(operations, AUTO_LOCK_TIMEOUT)
+        updates = []
+        with self._hand_over_lock:
+            for op in [op for op in operations if op.run.updates is not None]:
+                updates += self._updates.take(op.run, with_progress=op.action not in _STEP_ACTIONS)
+            if self._updates.runs:
+                updates += self._updates.take_due(self._postponed.has)
+            self._unconfirmed.update(dict.fromkeys(updates))
+        self._send_all(operations + updates, AUTO_LOCK_TIMEOUT)
         self._round_queued_at = None
         if self._postponed.count:
             self._postponed.retry(self._send_all)
@@ -203,10 +241,20 @@ class ResultWriter(threading.Thread):
 
     def _hand_over(self, operation: Operation) -> None:
         run = operation.run
-        run.locked_by_tx = True
-        updates = self._postponed.take_updates(run) + take_log(run)
+        with self._hand_over_lock:
+            if self._hand_overs.get(run) is not operation:
+                return  # the handler has stopped waiting
+            del self._hand_overs[run]
+            run.locked_by_tx = True
+            updates = self._postponed.take_updates(run) + take_log(run)
+        self._forget_updates(updates)
         assert operation.reply is not None
-        operation.reply.set_result([update.values for update in updates])
+        operation.reply.set_result(as_rows(updates))
+
+    def _forget_updates(self, updates: list[Operation]) -> None:
+        with self._hand_over_lock:
+            for update in updates:
+                self._unconfirmed.pop(update, None)
 
     def _send_batch(self, operations: list[Operation], lock_wait: int) -> None:
         """Sends operations that have the same action, until each is finished or postponed."""
@@ -241,20 +289,31 @@ class ResultWriter(threading.Thread):
 
     def _query_with_retry(self, batch: list[Operation], lock_wait: int) -> Rows:
         """Runs the batch's statement, and retries it while the server is unavailable."""
+        if batch[0].action is Action.FLUSH:
+            return []
         while True:
             lock_timeout = self._postponed.lock_timeout(lock_wait)
             if batch[0].action is Action.PROGRESS:
                 lock_timeout = min(lock_timeout, PROGRESS_LOCK_TIMEOUT)
             try:
-                return self._execute(batch, lock_timeout)
+                return self._query(batch, lock_timeout)
             except (ConnectionLost, ServerError) as error:
                 if classify_error(error) is not ErrorClass.UNAVAILABLE:
                     raise
                 if self._abandoned.wait(self.connection.record_failure(error)):
                     raise
 
-    def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
-        return send_batch(self.connection, batch, lock_timeout)
+    def _query(self, batch: list[Operation], lock_timeout: int) -> Rows:
+        """Runs the batch's statement, which may wait `lock_timeout` milliseconds for a lock."""
+        timeout = SLOW_RESPONSE_TIMEOUT if self._is_server_slow else RESPONSE_TIMEOUT
+        lock_seconds, start = lock_timeout / 1000, time.monotonic()
+        try:
+            return self._execute(batch, lock_timeout, timeout + lock_seconds)
+        finally:
+            self._is_server_slow = time.monotonic() - start > SLOW_RESPONSE + lock_seconds
+
+    def _execute(self, batch: list[Operation], lock_timeout: int, timeout: float) -> Rows:
+        return send_batch(self.connection, batch, lock_timeout, timeout)
 
     def _send_replies(self, batch: list[Operation], rows: Rows) -> None:
         """Resolves each operation's future with its result rows."""
@@ -285,6 +344,8 @@ class ResultWriter(threading.Thread):
                 and operation.action is Action.FAIL
             ):
                 pass  # the server has recorded the timeout itself
+            elif run.lease_gone and operation.action is Action.RELEASE:
+                pass  # we released the job only in case we still had its lease
             elif status in ("lost", "out_of_order"):
                 run.outcome_rejected = True
                 self.on_lease_lost(run)
@@ -319,6 +380,7 @@ class ResultWriter(threading.Thread):
         elif error_class is ErrorClass.REJECTED and (replacements := self._repair(batch[0], error)):
             for replacement in replacements:
                 self._send_batch([replacement], lock_wait)
+            self._forget_updates(batch)
         else:
             self._handle_failure(batch[0], error)
 
@@ -391,6 +453,8 @@ class ResultWriter(threading.Thread):
             self.on_recorded([operation.run for operation in batch])
         elif action is Action.COOL_DOWN:
             self.on_cool_down([operation.run for operation in batch])
+        elif action in (Action.UPDATE, Action.PROGRESS):
+            self._forget_updates(batch)
 
     def _release_running(self, runs: list[JobRun], lock_timeout: str) -> None:
         """Releases jobs that are still running at shutdown, so they don't count as crashed.
@@ -407,7 +471,12 @@ class ResultWriter(threading.Thread):
         reason = "the worker shut down while the handler was still running"
         try:
             self.connection.query(
-                _RELEASE_RUNNING_SQL, *jobs, delays, reason, lock_timeout, timeout=RESPONSE_TIMEOUT
+                _RELEASE_RUNNING_SQL,
+                *jobs,
+                delays,
+                reason,
+                lock_timeout,
+                timeout=SLOW_RESPONSE_TIMEOUT,
             )
         except (ConnectionLost, ServerError) as error:
             if isinstance(error, ServerError) and len(runs) > 1:

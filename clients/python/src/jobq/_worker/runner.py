@@ -16,11 +16,12 @@ from .. import _text
 from .._db import drivers
 from .._job import middleware
 from .._job.actions import Action
-from .._job.error_text import error_text, format_stack, join_truncated
+from .._job.error_text import error_text, format_headline, format_stack, join_truncated
 from .._job.outcomes import (
     COMMITTED,
     COMPLETED,
     LEASE_NOT_RENEWED,
+    NO_FREE_CONNECTION,
     RELEASE_UNHANDLED,
     Complete,
     Fail,
@@ -170,8 +171,12 @@ def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value:
 
 def _call_with_connection(run: JobRun, db: Any) -> Any:
     """Calls the handler, unless its lease or deadline expired while waiting for a connection."""
-    if not run.can_start(time.monotonic()):
+    now = time.monotonic()
+    if run.awaiting_tx and now >= run.tx_deadline:  # the worker may be releasing the job already
+        raise TimeoutError(NO_FREE_CONNECTION)
+    if not run.can_start(now):
         raise asyncio.CancelledError(run.abort_reason)
+    run.set_awaiting_tx(False)
     return run.definition.function(*run.definition.handler_arguments(run, db))
 
 
@@ -196,7 +201,7 @@ def _outcome_after_commit(run: JobRun, job_tx: JobTransaction) -> Outcome:
     return COMMITTED
 
 
-def _transaction_connection(transaction: Any, entered: Any) -> Any:
+def _transaction_connection(run: JobRun, transaction: Any, entered: Any) -> Any:
     """Returns the connection for a `tx` context manager, and checks that it is in a transaction.
 
     Django's `atomic` yields None, so we look up its connection by alias.
@@ -207,6 +212,7 @@ def _transaction_connection(transaction: Any, entered: Any) -> Any:
 
         db = connections[transaction.using or "default"]
     if not drivers.in_transaction(db):
+        run.set_awaiting_tx(False)  # fail the job, since releasing it would not fix this mistake
         raise RuntimeError(
             f"the tx function returned a {type(db).__name__} without a transaction, so the job"
             " cannot be committed together with the handler's writes. Pass a function that begins"
@@ -246,11 +252,13 @@ def _run_in_transaction(run: JobRun) -> Outcome:
     assert definition.tx is not None
     if run.has_predecessor:  # the previous job's outcome must be recorded first
         run.writer.call(run, Action.FLUSH).result()
+    run.set_awaiting_tx(True)
     for attempt in range(4):
         job_tx, db, value = JobTransaction(run), None, None
         try:
             with (transaction := definition.tx()) as entered:
-                db = _transaction_connection(transaction, entered)
+                db = _transaction_connection(run, transaction, entered)
+                drivers.connect_session(db)
                 with _transaction_block(db, is_async=False):
                     with _require_open_transaction(db), job_tx.around_handler(db):
                         value = _call_with_connection(run, db)
@@ -273,11 +281,14 @@ async def _run_in_transaction_async(run: JobRun) -> Outcome:
     assert definition.tx is not None
     if run.has_predecessor:
         await asyncio.wrap_future(run.writer.call(run, Action.FLUSH))
+    run.set_awaiting_tx(True)
     for attempt in range(4):
         job_tx, db, value = JobTransaction(run), None, None
         try:
             async with (transaction := definition.tx()) as entered:
-                db = _transaction_connection(transaction, entered)
+                db = _transaction_connection(run, transaction, entered)
+                if inspect.isawaitable(connecting := drivers.connect_session(db)):
+                    await connecting
                 async with _transaction_block(db, is_async=True):
                     with _require_open_transaction(db), job_tx.around_handler(db):
                         value = await _resolve_result(_call_with_connection(run, db))
@@ -328,6 +339,8 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
     if run.abort_reason == "cancelled":
         return Fail("cancelled")
     error = unwrap_exception_group(error)
+    if run.awaiting_tx and not isinstance(error, Snooze):
+        return Release(pool_error=format_headline(error))
     if run.presumed_lost and not isinstance(error, Discard | RetryIn | Snooze):
         return LEASE_NOT_RENEWED
     if isinstance(error, Snooze) and error.cool_down == "group" and run.group_key is None:

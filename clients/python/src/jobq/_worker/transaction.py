@@ -21,6 +21,10 @@ from .._job.actions import CHECKPOINT_STEP, Action, build_statement
 from .._job.run import JobRun, PendingResponse
 from ..errors import sqlstate
 
+# How long a transaction waits for the results connection, in seconds. Behind a full pooler, that
+# connection may be waiting for the very server connection that the transaction occupies.
+MAX_HAND_OVER = 0.5
+
 _COMPLETE_SQL = (
     "SELECT jobq.complete("
     "CAST({} AS text)::bigint, CAST({} AS text)::bigint, CAST({} AS text)::jsonb)::text"
@@ -40,7 +44,8 @@ class JobTransaction:
         self._run = run
         self._db: Any = None
         self._handler_running = False
-        self._updates: Rows = []  # updates written in this transaction, to resend on rollback
+        # The updates written in this transaction, to resend on rollback.
+        self._updates: list[tuple[Any, ...]] = []
         self._send_lock = asyncio.Lock()  # steps can finish concurrently
 
     @contextlib.contextmanager
@@ -54,7 +59,7 @@ class JobTransaction:
         # Copy the checkpoint, so that in-place changes by the handler don't survive a rollback.
         if CHECKPOINT_STEP in run.steps:
             run.steps[CHECKPOINT_STEP] = copy.deepcopy(run.steps[CHECKPOINT_STEP])
-        run.finishing_in_tx = False
+        run.set_finishing_in_tx(False)
         self._db, self._handler_running = db, True
         try:
             yield
@@ -76,15 +81,13 @@ class JobTransaction:
 
     def finish(self, result: str | None) -> Any:
         """Completes the job, unless it is suspended."""
-        self._run.finishing_in_tx = True
+        self._run.set_finishing_in_tx(True)
         has_updates = self._run.updates is not None and not self._run.suspended
         return self._send(self._finish_plan(result), hand_over=has_updates)
 
     def resend_updates(self) -> list[concurrent.futures.Future[Rows]]:
-        """Resends rolled-back log lines and costs through the worker's connection."""
-        return [
-            self._run.writer.call(self._run, Action.UPDATE, *values) for values in self._updates
-        ]
+        """Resends rolled-back updates through the worker's connection."""
+        return [self._run.writer.call(self._run, *update) for update in self._updates]
 
     def _statement(
         self, action: Action, values: tuple[str | None, ...]
@@ -109,34 +112,54 @@ class JobTransaction:
             )
         return []
 
-    def _with_updates_first(self, unsent: Rows, plan: QueryPlan[Rows]) -> QueryPlan[Rows]:
+    def _with_updates_first(
+        self, unsent: list[tuple[Any, ...]], plan: QueryPlan[Rows]
+    ) -> QueryPlan[Rows]:
         """Writes the job's unsent updates, then runs `plan`. Rejected updates are only logged."""
         self._updates += unsent
-        for values in unsent:
+        for action, *values in unsent:
             yield "SAVEPOINT jobq_updates", ()
             try:
-                yield self._statement(Action.UPDATE, values)
+                yield self._statement(action, tuple(values))
             except Exception as error:
                 if not (sqlstate(error) or "").startswith(("22", "54", "JQ004")):
                     raise
                 yield "ROLLBACK TO jobq_updates", ()
-                self._run.log(logging.ERROR, "could not store some log lines: %s", error)
+                description = "its progress" if action is Action.PROGRESS else "some log lines"
+                self._run.log(logging.ERROR, "could not store %s: %s", description, error)
             yield "RELEASE jobq_updates", ()
         return (yield from plan)
 
-    def _hand_over(self) -> concurrent.futures.Future[Rows]:
-        return self._run.writer.call(self._run, Action.HAND_OVER)
+    def _hand_over(self) -> Rows:
+        """Flushes the job's updates, and returns those that this transaction must write itself."""
+        reply = self._run.writer.call(self._run, Action.HAND_OVER)
+        try:
+            return reply.result(MAX_HAND_OVER)
+        except TimeoutError:
+            self._run.writer.call(self._run, Action.END_HAND_OVER)
+            return reply.result()
+
+    async def _hand_over_async(self) -> Rows:
+        reply = self._run.writer.call(self._run, Action.HAND_OVER)
+        if reply.done():
+            return reply.result()
+        try:
+            async with asyncio.timeout(MAX_HAND_OVER):
+                return await asyncio.wrap_future(reply)
+        except TimeoutError:
+            self._run.writer.call(self._run, Action.END_HAND_OVER)
+            return await asyncio.wrap_future(reply)
 
     def _send(self, plan: QueryPlan[Rows], hand_over: bool) -> PendingResponse:
         if self._run.definition.is_async:
             return self._send_async(plan, hand_over)
-        unsent = self._hand_over().result() if hand_over else []
+        unsent = self._hand_over() if hand_over else []
         future: concurrent.futures.Future[Any] = concurrent.futures.Future()
         future.set_result(drivers.run_plan(self._db, self._with_updates_first(unsent, plan)))
         return future
 
     async def _send_async(self, plan: QueryPlan[Rows], hand_over: bool) -> Rows:
         async with self._send_lock:
-            unsent = await asyncio.wrap_future(self._hand_over()) if hand_over else []
+            unsent = await self._hand_over_async() if hand_over else []
             rows = drivers.run_plan(self._db, self._with_updates_first(unsent, plan))
             return await rows if inspect.isawaitable(rows) else rows

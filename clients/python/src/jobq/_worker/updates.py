@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from .._job.actions import Action
 from .._job.run import JobRun
@@ -80,6 +80,11 @@ def take_progress(run: JobRun) -> list[Operation]:
         return []
     run.updates.next_progress_at = time.monotonic() + PROGRESS_INTERVAL
     return [Operation(Action.PROGRESS, run, (value,))]
+
+
+def as_rows(updates: list[Operation]) -> list[tuple[Any, ...]]:
+    """Returns the response to an Action.HAND_OVER that leaves these updates to the handler."""
+    return [(update.action, *update.values) for update in updates]
 
 
 class UpdateScheduler:

@@ -103,7 +103,8 @@ class Worker:
         heartbeat_interval: The time between heartbeats in seconds. Heartbeats renew leases and
             deliver cancellations. Defaults to 10, and is capped at a third of the lease.
         prefetch: The maximum number of jobs per queue to claim before a slot is free. The worker
-            only prefetches when jobs are quick. Defaults to 1000, and 0 disables prefetching.
+            only prefetches when jobs are quick, and a crash would not use one of their attempts.
+            Defaults to 1000, and 0 disables prefetching.
         processes: Runs handlers in this many child processes, one job at a time in each. A child is
             killed if it ignores an abort for 2 seconds, which makes timeouts a hard limit, and is
             replaced when it exceeds `max_memory`. Each child imports your main module, jobs and
@@ -494,6 +495,7 @@ class Worker:
             self._processes.close()
         await self._wait_until(lambda: not results.is_alive(), 3 if running else 1)
         await self._wait_until(lambda: not results.is_alive() or overdue())
+        await self._wait_until(lambda: claimer.lost_claims.is_empty() or overdue())
         results.abandon()
         claimer.close()
         self._slots.close_threads()
@@ -560,7 +562,7 @@ class Worker:
         if time_without_child > self._stuck_after:
             fatal.append("no handler process has finished starting up")
         queues = self._slots.active_queues
-        queue_errors = [problem for q in queues.values() if (problem := q.last_error)]
+        queue_errors = [problem for q in queues.values() if (problem := q.problem())]
         return {
             "healthy": not fatal and (not queues or len(queue_errors) < len(queues)),
             "problems": fatal + queue_errors + [f"{run!r} is stuck" for run in self._slots.stuck],

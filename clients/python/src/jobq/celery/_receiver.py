@@ -8,6 +8,7 @@ leases.
 from __future__ import annotations
 
 import collections
+import contextlib
 import logging
 import random
 import threading
@@ -16,11 +17,12 @@ from collections.abc import Callable, Iterable, Sequence
 
 from .. import _text
 from .._db import dequeue
-from .._db.connection import Connection, Rows
+from .._db.connection import Connection, ConnectionLost, Rows
 from .._db.dequeue import CLAIM_WAIT, ClaimRow
 from .._job.outcomes import Outcome, Release
 from .._job.run import JobRun
 from .._worker.claims import MAX_CLAIM_JOBS, MAX_CLAIM_QUEUES, extend_leases
+from .._worker.lost_claims import UNDO_INTERVAL, LostClaims, new_claim_id
 from .._worker.operations import Operation, query_batch
 from .._worker.results import ResultWriter
 from .._worker.slots import MAX_SLOT_WAIT, PREFETCH_WINDOW
@@ -43,6 +45,7 @@ class AckWriter(ResultWriter):
         super().__init__(with_application_name(url, "results"))
         self._disconnect_requested = False
         self.on_recorded = _untrack_deliveries
+        self._hand_over_lock = _threads.RLock()  # type: ignore[assignment]
         self._pending = _threads.simple_queue()
         self._abandoned = _threads.Event()  # type: ignore[assignment]
         self.thread = _threads.start("jobq results", self.run)
@@ -66,20 +69,19 @@ class AckWriter(ResultWriter):
             self.connection.close()
         return super()._take_pending()
 
-    def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
+    def _execute(self, batch: list[Operation], lock_timeout: int, timeout: float) -> Rows:
         """Sends a batch, first cancelling the jobs of any revoked tasks in it.
 
         If the role isn't allowed to cancel jobs, they are marked dead instead.
         """
         if revoked := [op.run.id for op in batch if op.run.outcome is REVOKED]:
             try:
-                query_batch(
-                    self.connection, _CANCEL_SQL, [_text.array_literal(revoked)], lock_timeout
-                )
+                ids = _text.array_literal(revoked)
+                query_batch(self.connection, _CANCEL_SQL, [ids], lock_timeout, timeout)
             except ServerError as error:
                 if error.sqlstate != "42501":
                     raise
-        return super()._execute(batch, lock_timeout)
+        return super()._execute(batch, lock_timeout, timeout)
 
 
 def _untrack_deliveries(runs: Sequence[JobRun]) -> None:
@@ -105,6 +107,7 @@ class Receiver:
         renew: Callable[[Connection], None],
     ) -> None:
         self._connection = Connection(with_application_name(url, "claims"), "fetching jobs")
+        self._lost_claims = LostClaims(self._connection)
         self._worker = worker
         self._reporter = get_shared_reporter(url, worker)
         self._results = results
@@ -113,6 +116,8 @@ class Receiver:
         self._queues: frozenset[str] = frozenset()
         self._prefetch_count = 0  # Celery's prefetch count, or 0 for unlimited
         self._extra_prefetch = 0  # additional jobs to buffer when tasks are fast
+        # The consumed queues whose latest job would use an attempt in a crash.
+        self._crash_uses_attempt: set[str] = set()
         # Must be reentrant, because Celery's signal handlers can cancel consumers at any point.
         self._lock = _threads.RLock()
         self._claimed: set[Delivery] = set()  # jobs whose outcomes are not yet recorded
@@ -137,6 +142,7 @@ class Receiver:
         """Sets the queues and the prefetch count."""
         with self._lock:
             previous, self._queues, self._prefetch_count = self._queues, frozenset(queues), limit
+            self._crash_uses_attempt &= self._queues
             self._release(
                 [delivery for delivery in self._waiting if delivery.queue not in self._queues]
             )
@@ -165,15 +171,16 @@ class Receiver:
                 self._wake_if_needed()
                 if delivered := self._deliver(delivery):
                     return delivered
-        claimed, claimed_at = self._claim(session, [queue], 1, 0)
+        try:
+            claimed, claimed_at = self._claim(session, [queue], 1, 0)
+        except BaseException:
+            self._wake_thread()  # it may have to undo the claim
+            raise
         if not claimed:
             return None
         with self._lock:
             delivered = self._deliver(*self._create_deliveries(claimed, claimed_at))
-        # Wake the receiver thread if it is idle, or it might not renew the new lease in time.
-        if self._idle:
-            self._interrupt()
-        self._wakeup.set()
+        self._wake_thread()  # or it might not renew the new lease in time
         return delivered
 
     def settle(self, tag: str, outcome: Callable[[Delivery], Outcome]) -> None:
@@ -201,6 +208,12 @@ class Receiver:
         if _threads.is_gevent_patched():
             for thread in self._cancel_threads:
                 thread.join(seconds)
+
+    def _wake_thread(self) -> None:
+        """Wakes the receiver thread, even from an idle wait. The caller must not hold the lock."""
+        if self._idle:
+            self._interrupt()
+        self._wakeup.set()
 
     def _interrupt(self) -> None:
         """Cancels the claim or wait in flight, if any. The caller must not hold the lock."""
@@ -282,6 +295,11 @@ class Receiver:
                 self._next_heartbeat_at = 0  # the failed statement may have been a heartbeat
                 if getattr(error, "sqlstate", "") != "57014":  # ignore cancelled waits
                     time.sleep(self._connection.record_failure(error))
+        with contextlib.suppress(ConnectionLost, ServerError):  # give up after one failure
+            self._lost_claims.undo()
+            while not self._lost_claims.is_empty():
+                time.sleep(UNDO_INTERVAL)
+                self._lost_claims.undo()
         self._reporter.remove(self._connection)
         self._connection.close()
 
@@ -291,6 +309,8 @@ class Receiver:
         now = time.monotonic()
         if now >= self._next_heartbeat_at:
             self._heartbeat(now)
+        if self._lost_claims.is_due(now):
+            self._lost_claims.undo()
         self._reporter.update(self._connection, self._queues)
         if now >= self._next_renewal_at:
             # Schedule a retry first, so that a failing renewal can't starve claims.
@@ -304,7 +324,9 @@ class Receiver:
                 self._extra_prefetch or len(self._waiting) > self._free_slots()
             )
             delay = PREFETCH_WINDOW if surplus else CLAIM_WAIT
-            if self._results.is_behind():
+            if not self._lost_claims.is_empty():
+                delay = min(delay, UNDO_INTERVAL)
+            if self._results.is_behind() or self._lost_claims.is_full():
                 claim_size, delay = 0, PREFETCH_WINDOW
             self._idle &= not self._claimed
             self._current_call = object() if claim_size > 0 else None
@@ -343,21 +365,24 @@ class Receiver:
     def _update_prefetch(self, now: float) -> None:
         """Sets the extra prefetch to the number of messages delivered per PREFETCH_WINDOW.
 
-        This drops to zero when tasks are slow.
+        This drops to zero when tasks are slow, or if killing the worker would make the buffered
+        jobs use an attempt.
         """
         if now - self._sample_started_at < PREFETCH_WINDOW:
             return
         rate = self._delivered_in_sample / (now - self._sample_started_at)
         self._delivered_in_sample, self._sample_started_at = 0, now
-        if now - self._last_delivery_at > MAX_SLOT_WAIT:
+        waiting_since = self._waiting[0].waiting_since if self._waiting else self._last_delivery_at
+        if now - waiting_since > MAX_SLOT_WAIT:
             self._extra_prefetch = 0
             self._release(list(self._waiting)[max(0, self._free_slots()) :])
-        elif rate:
+        elif rate and not self._crash_uses_attempt:
             self._extra_prefetch = int(rate * PREFETCH_WINDOW)
 
     def _claim(
         self, connection: Connection, queues: list[str], max_jobs: int, wait: float
     ) -> tuple[list[ClaimRow], float]:
+        claim_id = new_claim_id()
         params = (
             _text.array_literal(queues),
             str(max_jobs),
@@ -366,13 +391,19 @@ class Receiver:
             None,
             None,
             None,
+            claim_id,
         )
-        rows = connection.query(dequeue.CLAIM_SQL, *params, timeout=wait + 5)
+        try:
+            rows = connection.query(dequeue.CLAIM_SQL, *params, timeout=wait + 5)
+        except BaseException:  # includes a Celery time limit that interrupts get()
+            if connection.may_have_committed:
+                self._lost_claims.add(claim_id)
+            raise
         return dequeue.parse_claim(rows[0][0], connection.sent_at)
 
     def _create_deliveries(self, claimed: list[ClaimRow], claimed_at: float) -> list[Delivery]:
         """Creates a Delivery for each claimed job, and starts renewing its lease."""
-        jobs = []
+        jobs, now = [], time.monotonic()
         for row in claimed:
             (
                 job_id,
@@ -386,6 +417,7 @@ class Receiver:
                 queue,
                 group_key,
                 *rest,
+                crash_uses_attempt,
             ) = row
             delivery = Delivery(int(job_id), token, name, queue, payload, attempt, max_attempts)
             delivery.group_key, delivery.lease_duration, delivery.claimed = (
@@ -394,6 +426,12 @@ class Receiver:
                 self._claimed,
             )
             delivery.set_headers_and_steps(*rest[:2])
+            delivery.waiting_since = now
+            if not crash_uses_attempt:
+                self._crash_uses_attempt.discard(queue)
+            elif queue in self._queues:
+                self._crash_uses_attempt.add(queue)
+                self._extra_prefetch = 0
             delivery.lease_expires_at = claimed_at + delivery.lease_duration
             self._next_heartbeat_at = min(
                 self._next_heartbeat_at, claimed_at + min(10, delivery.lease_duration / 3)

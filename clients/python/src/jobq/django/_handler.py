@@ -199,8 +199,12 @@ class _TaskAttempt:
 
         If the job is aborted, we stop waiting and return False. A child process that kept waiting
         would be killed, and the result would be lost.
+
+        An atomic task uses its own transaction, because behind a full pooler, the worker's
+        connection may be waiting for that transaction to finish.
         """
-        response = self._run.writer.call(self._run, Action.RESULT_FITS, self._run.queue, result)
+        response = self._run.call(Action.RESULT_FITS, self._run.queue, result)
+        assert isinstance(response, concurrent.futures.Future)
         while not concurrent.futures.wait([response], timeout=0.1).done:
             if self._run.abort_reason is not None:
                 return False

@@ -34,6 +34,7 @@ from ..limits import resident_bytes
 JOB_FIELDS = (
     *("id", "token", "name", "queue", "payload", "attempt", "max_attempts"),
     *("group_key", "steps", "timeout_ms", "has_predecessor", "priority", "enqueued_at"),
+    "deadline",  # all processes share the monotonic clock
 )
 
 
@@ -133,6 +134,7 @@ class _HandlerServer:
                 for field, value in fields.items():
                     setattr(run, field, value)
                 run.definition, run.writer = self._definitions[key], self
+                run.on_tx_state = self._send_tx_state
                 self._runs.put(run)
             case ("abort", reason, gone) if (
                 aborted := self._current_run
@@ -149,6 +151,9 @@ class _HandlerServer:
     def _send(self, *message: Any) -> None:
         with self._send_lock:
             self._pipe.send(message)
+
+    def _send_tx_state(self, run: JobRun) -> None:
+        self._send("tx_state", run.awaiting_tx, run.finishing_in_tx)
 
     # JobWriter methods. A thread started by a handler may call these after its job has finished.
 

@@ -132,6 +132,9 @@ class _HandlerProcess:
                     self.send("response", call_id, None, ("JQ001", "the job has already finished"))
                 case ("update", lines, cost, progress):
                     run.buffer_update(lines, cost, progress)
+                case ("tx_state", awaiting, finishing):
+                    run.set_awaiting_tx(awaiting)
+                    run.set_finishing_in_tx(finishing)
                 case ("lease_lost",):
                     run.mark_lost()
                 case ("finished", outcome, committed, gone, over_memory_limit):
