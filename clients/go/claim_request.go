@@ -16,6 +16,7 @@ const (
 
 // claimRequest holds the parameters for one claim.
 type claimRequest struct {
+	id             claimID // set when the claim is sent
 	queues         []*queueSlots
 	names          queryParam // text[] of queue names and patterns
 	queueLimits    string     // int[] with the job limit for each queue
@@ -43,7 +44,7 @@ func (r *claimRequest) findQueue(name string) (pattern *queueSlots) {
 // For fairness, the order of the queues rotates between calls. The caller must hold mu.
 func (c *claimer) nextRequest(now time.Time) *claimRequest {
 	if c.lifecycle.stopping || c.lifecycle.pauseReason != "" || c.limits.reached ||
-		c.results.isBehind(now) {
+		c.results.isBehind(now) || c.lostClaims.isFull() {
 		return nil
 	}
 	maxJobs := c.prefetch
@@ -65,7 +66,7 @@ func (c *claimer) nextRequest(now time.Time) *claimRequest {
 		if q.meanRunTime > 0 && q.meanRunTime < prefetchWindow {
 			groupBatch = int(prefetchWindow / q.meanRunTime)
 		}
-		groupBatch = min(maxGroupBatch, max(min(groupBatch, c.prefetch+1), q.chunkSize))
+		groupBatch = min(maxGroupBatch, max(min(groupBatch, q.maxWaiting()+1), q.chunkSize))
 		batches = append(batches, fmt.Sprint(groupBatch))
 		r.maxJobs = min(r.maxJobs+capacity, maxJobs)
 		r.queues, q.claimIsStale = append(r.queues, q), false

@@ -32,11 +32,13 @@ type claimer struct {
 	results   *resultWriter
 	runner    *jobRunner
 
-	conn *connection
+	conn       *connection
+	lostClaims *lostClaims
 
 	// Protected by mu.
 	extensionVerified bool      // the server is known to have jobq
 	claiming          bool      // a claim or wait is in flight
+	inIdleWait        bool      // the call in flight is a wait, which claims no jobs
 	queuesChanged     bool      // the loop has not seen the latest SetQueues yet
 	lastClaimAt       time.Time // when the server last responded to a claim
 
@@ -100,6 +102,7 @@ func (c *claimer) run() {
 	}
 	for !waitFor(c.lifecycle.closed, 0, nil) {
 		if c.conn.pg == nil && c.conn.connect() != nil {
+			c.abandonLostClaimsIfStopping()
 			continue
 		}
 		// Skip the status report while claims are failing, because a successful report would make
@@ -122,13 +125,17 @@ func (c *claimer) run() {
 		}
 		c.queueCount = len(c.slots.queues)
 		mayExit := c.checkLimits()
-		r, wait := c.planClaim(time.Now())
+		now := time.Now()
+		r, wait := c.planClaim(now)
+		undoIsDue := c.lostClaims.isDue(now)
 		c.mu.Unlock()
 
 		c.wokenByJob = false
 		switch {
 		case wait <= 0:
 			c.leases.heartbeat(c.conn)
+		case undoIsDue:
+			c.undoLostClaims()
 		case r != nil:
 			c.fetch(r, wait, mayExit)
 		case mayExit && c.queueCount == 0 && !c.limits.reached:
@@ -137,8 +144,39 @@ func (c *claimer) run() {
 			c.wakeup.sleep(wait)
 		}
 	}
-	if c.conn.pg != nil {
+	if c.conn.pg != nil && c.lostClaims.undo() == nil {
 		reporter.sendStopped()
+	}
+}
+
+func (c *claimer) undoLostClaims() {
+	clear(c.emptyQueues) // the undo may return jobs to them
+	// A cancel request that was meant for the claim can hit the undo instead.
+	if err := c.lostClaims.undo(); err != nil && sqlState(err) != sqlStateQueryCanceled {
+		c.abandonLostClaimsIfStopping()
+	}
+}
+
+// abandonLostClaimsIfStopping is called when the server is unavailable. The claims probably got no
+// jobs, so they are not worth delaying a shutdown that has nothing else to wait for.
+func (c *claimer) abandonLostClaimsIfStopping() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.lifecycle.stopping && c.leases.isEmpty() {
+		c.lostClaims.clear()
+	}
+}
+
+// waitUntilResolved blocks while a claim is in flight or has yet to be undone, or until the worker
+// exits.
+func (c *claimer) waitUntilResolved() {
+	for {
+		c.mu.Lock()
+		unresolved := c.claiming && !c.inIdleWait || !c.lostClaims.isEmpty()
+		c.mu.Unlock()
+		if !unresolved || waitFor(c.lifecycle.closed, 10*time.Millisecond, nil) {
+			return
+		}
 	}
 }
 
@@ -149,7 +187,7 @@ func (c *claimer) checkLimits() (mayExit bool) {
 	if !c.limits.canClaim(isIdle) && isIdle {
 		c.lifecycle.stop(c.limits.reason)
 	}
-	if !isIdle || !c.untilEmpty {
+	if !isIdle || !c.untilEmpty || !c.lostClaims.isEmpty() {
 		return false
 	}
 	for _, q := range c.slots.queues {
@@ -188,10 +226,16 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 			c.runner.releaseWaiting(q)
 		}
 	}
-	if wait > 0 {
-		r = c.nextRequest(now)
-		c.wakeup.asleep, c.claiming = r == nil, r != nil
+	if wait <= 0 || c.lostClaims.isDue(now) {
+		return nil, wait
 	}
+	if !c.lostClaims.isEmpty() {
+		wait = min(wait, c.lostClaims.nextUndoAt.Sub(now))
+	}
+	r = c.nextRequest(now)
+	c.wakeup.asleep, c.claiming = r == nil, r != nil
+	c.inIdleWait = r != nil && c.idle && r.maxWait == noWaitLimit && !c.skipWait &&
+		!c.conn.overridesIsolation
 	return r, wait
 }
 
@@ -199,8 +243,7 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 func (c *claimer) fetch(r *claimRequest, wait time.Duration, mayExit bool) {
 	var jobs []*Job
 	var err error
-	useIdleWait := c.idle && r.maxWait == noWaitLimit && !c.skipWait && !c.conn.overridesIsolation
-	if useIdleWait {
+	if c.inIdleWait {
 		c.wokenByJob, err = c.waitForJob(r, wait)
 		c.idle = !c.wokenByJob && err == nil
 	} else {
@@ -211,10 +254,14 @@ func (c *claimer) fetch(r *claimRequest, wait time.Duration, mayExit bool) {
 
 	c.mu.Lock()
 	c.claiming = false
-	if err == nil && !useIdleWait {
+	if err == nil && !c.inIdleWait {
 		c.lastClaimAt = time.Now()
 	}
-	c.runner.accept(jobs)
+	if len(jobs) > 0 && c.results.draining {
+		c.lostClaims.add(r.id) // it is too late for the results loop to release the jobs
+	} else {
+		c.runner.accept(jobs)
+	}
 	if err == nil {
 		for _, q := range r.queues {
 			q.lastError = ""

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,6 +51,7 @@ const (
 
 var (
 	errStopped             = errors.New("the worker has stopped")
+	errMayHaveCommitted    = errors.New("the statement may have committed")
 	errLivenessUnsupported = errors.New(
 		"session liveness does not work behind a pooler, because the server cannot tell when " +
 			"the worker disconnects: connect directly, or turn off SessionLiveness")
@@ -74,9 +76,17 @@ func requiresReconnect(state, sql string) bool {
 // one means that an undetected pooler has moved us to a different session.
 var sessionChangedSQLStates = regexp.MustCompile("^(26000|42P05)$")
 
+// mayHaveCommitted reports whether a statement that was sent may have committed despite this error.
+// The server's ordinary errors roll it back, but a connection can be closed after the commit.
+func mayHaveCommitted(err error) bool {
+	state := sqlState(err)
+	return state == "" || strings.HasPrefix(state, "08") || strings.HasPrefix(state, "57P")
+}
+
 // query runs a statement and calls onRow for each result row, with values in PostgreSQL's binary
 // format. If the server rejects the statement, the error is a *pgconn.PgError. After any other
-// error, including a timeout, the connection is closed and the statement may or may not have run.
+// error, including a timeout, the connection is closed, and the error wraps errMayHaveCommitted if
+// the statement's fate is unknown.
 func (c *connection) query(
 	timeout time.Duration, sql string, args []queryParam, onRow func([][]byte),
 ) error {
@@ -101,6 +111,7 @@ func (c *connection) query(
 	if c.overridesIsolation {
 		run = c.runReadCommitted
 	}
+	lastSentAt := c.sentAt
 	err := run(ctx, sql, values, formats, onRow)
 	if err == nil {
 		c.recordSuccess()
@@ -113,6 +124,9 @@ func (c *connection) query(
 	c.poolerDetected = c.poolerDetected || changed
 	if changed || c.pg.IsClosed() || requiresReconnect(sqlState(err), sql) {
 		c.close()
+		if c.sentAt.After(lastSentAt) && mayHaveCommitted(err) {
+			return fmt.Errorf("%w%.0w", c.recordFailure(err), errMayHaveCommitted)
+		}
 		return c.recordFailure(err)
 	}
 	return err

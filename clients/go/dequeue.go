@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"strconv"
 	"time"
 )
@@ -25,26 +26,32 @@ func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, e
 }
 
 // claim dequeues jobs, blocking for up to wait if none are ready. Jobs that share a group lease are
-// adjacent in the result.
+// adjacent in the result. If the claim fails but may have committed, it is added to lostClaims.
 func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err error) {
+	r.id = newClaimID()
 	// Keep this statement short: behind a pooler, it is parsed and planned on every call.
 	err = c.conn.query(wait+5*time.Second,
-		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8)",
+		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8, $9)",
 		[]queryParam{
 			r.names, textParam(strconv.Itoa(r.maxJobs)), textParam(c.name),
 			textParam(formatInterval(wait)), c.groups,
 			textParam(r.queueLimits), textParam(strconv.Itoa(maxClaimBytes)),
-			textParam(r.groupBatchSize),
+			textParam(r.groupBatchSize), r.id.param(),
 		},
 		func(row [][]byte) {
 			if row[0] != nil {
 				jobs = c.parseClaim(r, row[0])
 			}
 		})
-	if err != nil {
-		return nil, err // either the claim was rolled back, or its leases will expire
+	if err == nil {
+		return jobs, nil
 	}
-	return jobs, nil
+	if len(jobs) > 0 || errors.Is(err, errMayHaveCommitted) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.lostClaims.add(r.id)
+	}
+	return nil, err
 }
 
 // probe sends a claim for zero jobs, to find out whether the server rejects claims for this queue.
@@ -88,6 +95,7 @@ func (c *claimer) parseClaim(r *claimRequest, response []byte) []*Job {
 		job.Queue, job.GroupKey = v.nextString(previous.Queue), v.nextString(previous.GroupKey)
 		job.headers, job.steps = bytes.Clone(v.nextNullable()), bytes.Clone(v.nextNullable())
 		job.Priority, job.EnqueuedAt = int(v.nextInt()), time.UnixMicro(v.nextInt())
+		job.crashUsesAttempt = v.nextInt() == 1
 
 		if job.runner, job.slots = c.runner, previous.slots; job.Queue != previous.Queue {
 			job.slots = r.findQueue(job.Queue)

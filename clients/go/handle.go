@@ -88,6 +88,9 @@ func Handle[T any](w *Worker, definition Definition[T],
 // handler holds a connection, so make the pool larger than the concurrency of the queues that use
 // it. The worker warns at startup if it is smaller. Handlers that take a second connection from the
 // same pool can block each other forever. Closing the pool stops the worker with an error.
+//
+// If the pool returns an error, or has no connection within half of the job's timeout, the job is
+// released without using an attempt, and [Worker.Health] shows why.
 func HandleTx[T any](w *Worker, definition Definition[T], pool interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, fn func(ctx context.Context, payload T, job *Job, tx pgx.Tx) (any, error)) {
@@ -118,7 +121,8 @@ func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 
 // HandleIn is like [HandleTx], but for any database library, such as GORM. The begin function must
 // open a transaction and call run, passing that transaction both as your own type and as a [DB]. It
-// must commit if run returns nil, and otherwise roll back.
+// must commit if run returns nil, and otherwise roll back. If it returns an error without calling
+// run, the job is released, unless the error comes from a closed pool.
 //
 // Open the transaction with the context you are given, and limit its duration with [Timeout]. If
 // your own deadline expires, database/sql rolls back. The worker cannot distinguish that from a
@@ -212,6 +216,9 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 				return nil, err
 			}
 		}
+		if !job.deadline.IsZero() && job.slots != nil {
+			defer w.runner.startPoolTimer(job).Stop()
+		}
 		for attempt := 1; ; attempt++ {
 			value, err := runOnce(ctx, payload, job)
 			switch sqlState(err) {
@@ -221,7 +228,12 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 				}
 			}
 			if err == nil && job.runner != nil {
-				err = errCommitted
+				return value, errCommitted
+			}
+			if job.slots != nil && !job.startedInTx && !isClosedPool(err) &&
+				w.runner.releaseWithoutTransaction(job, describeError(err)) {
+				// Keep the slot, since the next job would fail too.
+				waitFor(w.lifecycle.stopRequested, poolRetryDelay, nil)
 			}
 			return value, err
 		}

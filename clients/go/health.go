@@ -67,10 +67,10 @@ func (w *Worker) Health() Health {
 	}
 	for _, q := range w.slots.queues {
 		h.Running += q.running
-		if q.lastError == "" {
+		if problem := q.problem(); problem == "" {
 			h.Healthy = usable
 		} else {
-			problems = append(problems, q.lastError)
+			problems = append(problems, problem)
 		}
 	}
 	for _, p := range w.pools.all {

@@ -64,6 +64,10 @@ type Job struct {
 	lockedByTx     bool // the handler's transaction has locked the job, so updates would block
 	finishingInTx  bool // the transaction is finishing the job, so progress writes would block
 
+	crashUsesAttempt  bool // a crash would count as a failed attempt
+	startedInTx       bool // a transactional handler got its transaction, and was called
+	missedByHeartbeat bool // a heartbeat found the lease gone while finishingInTx was set
+
 	claimedAt      time.Time
 	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
 	leaseDuration  time.Duration

@@ -128,7 +128,8 @@ func (l *leaseTracker) abortIfExpired(job *Job, now time.Time) {
 }
 
 // checkCanStart rechecks a job after it has waited for a pool connection. It returns the context's
-// error if the job was aborted or its lease expired during the wait.
+// error if the job was aborted or its lease expired during the wait. Otherwise, it sets
+// startedInTx.
 func (j *Job) checkCanStart() error {
 	if j.runner == nil {
 		return nil
@@ -138,7 +139,11 @@ func (j *Job) checkCanStart() error {
 	if !j.leaseExpiresAt.IsZero() { // RunAllIn does not track leases
 		j.runner.leases.abortIfExpired(j, time.Now())
 	}
-	return j.ctx.Err()
+	if err := j.ctx.Err(); err != nil {
+		return err
+	}
+	j.startedInTx = true
+	return nil
 }
 
 // canContinueGroup reports whether the job may still start after its predecessor in a group lease.
@@ -271,8 +276,15 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 			job.leaseGone, job.leaseExpiresAt = true, now.AddDate(100, 0, 0)
 			continue
 		}
-		if status == statusLost {
-			if !job.finished {
+		switch {
+		case status != statusLost:
+			job.draining = status == statusDrain
+		case job.finishingInTx && !job.missedByHeartbeat:
+			// A heartbeat can overtake the response to the handler's COMMIT, and find that the job
+			// has left its lease. Give that response until the next heartbeat to arrive.
+			job.missedByHeartbeat = true
+		default:
+			if !job.finished && !job.leaseGone {
 				job.leaseGone = true
 				if job.abort(AbortLost); job.abortReason == AbortTimeout {
 					job.log(l.log.Warn, job.timeoutMessage())
@@ -282,7 +294,6 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 			}
 			continue
 		}
-		job.draining = status == statusDrain
 		if status == statusCancel {
 			job.abort(AbortCancelled)
 		}

@@ -33,6 +33,7 @@ const (
 	actionRelease
 	actionReleaseUnhandled // releases a job that this worker has no handler for
 	actionFlush            // a barrier that replies once all earlier operations have been sent
+	actionHandOver         // like actionFlush, but does not wait for postponed operations
 	actionNone             // never sent
 )
 
@@ -52,13 +53,12 @@ type operation struct {
 	delay       string // SQL interval, or "" if there is none
 	queue       string // target queue for child jobs or a cool-down
 	lines       [][]byte
-	extraWeight int // extra weight when counted toward maxUnsentOperations
-	seq         int // number of the last log line, for deduplication
-	// For actionFail, final means that the job must not be retried. For actionFlush, it moves the
-	// job's postponed updates back into its buffer (see restoreUpdates).
-	final      bool
-	reply      chan operationResponse // nil unless a handler is waiting for the response
-	logFailure func()                 // if set, logs the failure once the server responds
+	extraWeight int                    // extra weight when counted toward maxUnsentOperations
+	seq         int                    // number of the last log line, for deduplication
+	final       bool                   // for actionFail: the job must not be retried
+	handedOver  bool                   // the transaction writes it too; protected by mu
+	reply       chan operationResponse // nil unless a handler is waiting for the response
+	logFailure  func()                 // if set, logs the failure once the server responds
 
 	transientFailures int
 }
@@ -188,7 +188,7 @@ func (r *resultWriter) execute(
 	ops []*operation, lockTimeout time.Duration,
 ) (responses map[int]operationResponse, err error) {
 	responses = map[int]operationResponse{}
-	if ops[0].action == actionFlush {
+	if a := ops[0].action; a == actionFlush || a == actionHandOver {
 		return responses, nil
 	}
 	statement := actionStatements[ops[0].action]
@@ -209,7 +209,7 @@ func (r *resultWriter) execute(
 		statement.sql = fmt.Sprintf(`SELECT * FROM (%s) limited
 			WHERE (SELECT set_config('lock_timeout', $%d, true)) <> ''`, statement.sql, len(args))
 	}
-	err = r.conn.query(30*time.Second, statement.sql, args, func(row [][]byte) {
+	err = r.query(lockTimeout, statement.sql, args, func(row [][]byte) {
 		if ops[0].action != actionComplete {
 			i := int(decodeInt(row[0])) - 1
 			responses[i] = operationResponse{status: string(row[1]), value: bytes.Clone(row[2])}

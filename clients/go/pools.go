@@ -99,7 +99,7 @@ func isClosedPool(err error) bool {
 }
 
 // handleClosed stops the worker, because a closed pool never reopens and every further job would
-// fail. It returns an outcome that releases the job without using an attempt.
+// fail. It returns an outcome that wraps err, and releases the job without using an attempt.
 func (ps *poolMonitor) handleClosed(job *Job, err error) error {
 	err = fmt.Errorf("the connection pool for queue %q is closed: close it only after the worker "+
 		"has stopped (%w)", job.Queue, err)
@@ -109,7 +109,7 @@ func (ps *poolMonitor) handleClosed(job *Job, err error) error {
 		ps.log.Error("the worker is shutting down: "+err.Error(), "worker", ps.name)
 		ps.lifecycle.fail(err)
 	}
-	return Snooze(time.Second, err.Error())
+	return outcomeError{error: err, action: actionRelease, delay: formatInterval(time.Second)}
 }
 
 // checkSizes logs a warning for each pool that is smaller than its queues' total concurrency.

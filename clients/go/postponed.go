@@ -85,12 +85,12 @@ type postponedLease struct {
 	round, nextBlockingRound int
 }
 
-// add postpones an operation, unless the worker has exited. Two kinds of operations are dropped
-// instead, because they would only delay shutdown or the job's outcome: updates for a job that has
-// lost its lease, and suspend or await requests from a handler that has already returned.
+// add postpones an operation, unless the worker has exited. Some operations are dropped instead,
+// because they would only delay shutdown or the job's outcome: updates that were handed over or
+// whose job has lost its lease, and suspend or await requests from a handler that has returned.
 func (p *postponedOperations) add(o *operation) {
 	p.mu.Lock()
-	obsolete := o.job.leaseGone && o.action == actionUpdate ||
+	obsolete := o.handedOver || o.job.leaseGone && o.action == actionUpdate ||
 		o.job.finished && (o.action == actionSuspend || o.action == actionAwait)
 	p.mu.Unlock()
 	if obsolete {
@@ -167,29 +167,4 @@ func (p *postponedOperations) hasUpdates(j *Job) bool {
 		}
 	}
 	return false
-}
-
-// restoreUpdates moves a job's postponed updates back into its buffer, so that the handler's
-// transaction writes them instead. That transaction may itself hold the lock, for example after
-// replacing the job's own unique key. Waiting for it to commit would be too late, because the
-// server rejects log lines for a finished job.
-func (p *postponedOperations) restoreUpdates(j *Job) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	lease := p.byLease[leaseKeyFor(j)]
-	if !j.lockedByTx || lease == nil {
-		return
-	}
-	for i, n := len(lease.ops)-1, j.updates; i >= 0; i-- {
-		if o := lease.ops[i]; o.job == j && o.action == actionUpdate {
-			n.lines = append(o.lines[:len(o.lines):len(o.lines)], n.lines...)
-			for _, line := range o.lines {
-				n.size += len(line)
-			}
-			if n.cost == "" {
-				n.cost = o.text
-			}
-			lease.ops = append(lease.ops[:i], lease.ops[i+1:]...)
-		}
-	}
 }

@@ -15,6 +15,14 @@ const (
 	maxTransientFailures = 5           // per operation; outcomes are retried without limit
 )
 
+// Replace a silent connection before the finished jobs time out. While the server is slow, wait
+// longer, or we would keep resending statements that it is still working on.
+const (
+	responseTimeout     = 5 * time.Second
+	slowResponseTimeout = 30 * time.Second
+	slowResponse        = 2500 * time.Millisecond
+)
+
 // resultWriter runs the results loop, which uses one of the worker's two connections to write
 // outcomes, steps and all other operations in batches.
 type resultWriter struct {
@@ -29,6 +37,7 @@ type resultWriter struct {
 	postponed *postponedOperations
 	// When the jobs that we last released for lack of a handler become ready again.
 	unhandledRetryAt time.Time
+	isServerSlow     bool // the last statement took longer than slowResponse
 
 	// Protected by mu.
 	workReady     *sync.Cond   // signaled when the loop has something to do
@@ -166,12 +175,8 @@ func (r *resultWriter) releaseRunning(jobs []*Job, lockTimeout string) {
 // sendBatch sends operations that have the same action, until each is finished or postponed. It
 // retries while the server is unavailable, and gives up only when the worker exits.
 func (r *resultWriter) sendBatch(ops []*operation, lockTimeout time.Duration) {
-	for _, o := range ops {
-		if o.action == actionFlush && o.final {
-			r.postponed.restoreUpdates(o.job)
-		}
-	}
-	if a := ops[0].action; !r.postponed.isEmpty() && a != actionProgress && a != actionCoolDown {
+	if a := ops[0].action; !r.postponed.isEmpty() &&
+		a != actionProgress && a != actionCoolDown && a != actionHandOver {
 		ops = r.postponed.filterPostponed(ops)
 	}
 	for len(ops) > 0 {
@@ -191,6 +196,19 @@ func (r *resultWriter) sendBatch(ops []*operation, lockTimeout time.Duration) {
 			}
 		}
 	}
+}
+
+// query runs a statement that may wait up to lockTimeout for a lock.
+func (r *resultWriter) query(
+	lockTimeout time.Duration, sql string, args []queryParam, onRow func([][]byte),
+) error {
+	timeout, start := responseTimeout, time.Now()
+	if r.isServerSlow {
+		timeout = slowResponseTimeout
+	}
+	err := r.conn.query(timeout+lockTimeout, sql, args, onRow)
+	r.isServerSlow = time.Since(start) > slowResponse+lockTimeout
+	return err
 }
 
 // recoverBatch bisects a failed batch to isolate the offending operation, which it then postpones,
@@ -294,6 +312,7 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 		o.reply <- resp
 		return
 	case o.action <= actionProgress:
+		o.job.updates.confirm(o)
 		return
 	case o.action == actionCoolDown:
 		if resp.err != nil {
@@ -308,6 +327,8 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 			"finished, but its outcome was not recorded: "+describeError(resp.err))
 	case resp.status == statusLost && o.action == actionFail && o.job.abortReason == AbortTimeout:
 		// The server has recorded the timeout itself.
+	case o.action == actionRelease && o.job.leaseGone:
+		// We had already given up the lease, and the server may have released the job itself.
 	case resp.status == statusLost || resp.status == statusOutOfOrder:
 		r.leases.recordLoss(o.job)
 	case resp.status == statusDead:

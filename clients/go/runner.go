@@ -9,7 +9,10 @@ import (
 	"time"
 )
 
-const maxUnhandledNames = 100 // maximum number of unknown job names to track and log
+const (
+	maxUnhandledNames = 100         // maximum number of unknown job names to track and log
+	poolRetryDelay    = time.Second // how long a job keeps its slot after a pool error
+)
 
 var (
 	errNotStarted = errors.New("the handler was never started")
@@ -46,6 +49,7 @@ func (r *jobRunner) accept(jobs []*Job) {
 		r.leases.add(job)
 		size := len(job.payload) + len(job.headers) + len(job.steps)
 		job.slots.meanJobSize = max(size, job.slots.meanJobSize+(size-job.slots.meanJobSize)/16)
+		job.slots.crashUsesAttempt = job.crashUsesAttempt
 		r.countTowardLimit(job, 1)
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
 			jobs[i-1].nextInGroup, job.hasPredecessor = job, true
@@ -60,7 +64,7 @@ func (r *jobRunner) accept(jobs []*Job) {
 		r.startSlot(q)
 	}
 	for _, job := range jobs {
-		if job.slots.limit == 0 { // the queue was removed during the claim
+		if job.slots.limit == 0 || r.lifecycle.stopping { // either can change during the claim
 			r.releaseWaiting(job.slots)
 		}
 	}
@@ -74,6 +78,14 @@ func (r *jobRunner) accept(jobs []*Job) {
 func (r *jobRunner) countTowardLimit(job *Job, n int) {
 	if r.handlers.forJob(job) != nil {
 		r.limits.addJobs(n)
+	}
+}
+
+// discountJobs takes a job and the rest of its group lease off the MaxJobs count. The caller must
+// hold mu.
+func (r *jobRunner) discountJobs(job *Job) {
+	for ; job != nil; job = job.nextInGroup {
+		r.countTowardLimit(job, -1)
 	}
 }
 
@@ -229,30 +241,71 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 		r.logFailure(job, "err", err)
 	}
 	if op.action == actionRelease && r.lifecycle.pauseReason != "" {
-		for j := job; j != nil; j = j.nextInGroup {
-			r.countTowardLimit(j, -1)
-		}
+		r.discountJobs(job)
 	}
 	if op.action == actionNone {
 		r.leases.remove(job)
 	} else {
 		r.results.add(op)
 	}
-	if next != nil && !job.leaseGone && (err == nil || err == errCommitted) {
+	if next == nil {
+		return nil
+	}
+	if !job.leaseGone && (err == nil || err == errCommitted) {
 		// In a chunk, the next job has already run, so its outcome must be recorded regardless.
 		if r.canKeepSlot(job.slots) && !job.draining && next.canContinueGroup() || next.started {
 			return next
 		}
-		if !job.draining {
-			next.abortReason = AbortStop
-			return r.finish(next, nil, errNotStarted)
+		if r.lifecycle.pauseReason != "" {
+			r.discountJobs(next)
 		}
 	}
-	// The lease ends with this job, so the server requeues any later jobs that shared it.
-	for ; next != nil; next = next.nextInGroup {
-		r.leases.remove(next)
-	}
+	r.releaseRest(next)
 	return nil
+}
+
+// releaseRest releases a group lease, from the given job on. If the preceding job failed, the
+// server has already done so, and this call is harmless. We can't count on that, because a
+// transaction that reported an error may have committed. The caller must hold mu.
+func (r *jobRunner) releaseRest(first *Job) {
+	first.finished, first.leaseGone = true, true
+	first.outcomeOp.job, first.outcomeOp.action = first, actionRelease
+	r.results.add(&first.outcomeOp)
+	for job := first.nextInGroup; job != nil; job = job.nextInGroup {
+		r.leases.remove(job)
+	}
+}
+
+// startPoolTimer releases the job before it can time out while waiting for a connection from its
+// pool. The job must have a deadline.
+func (r *jobRunner) startPoolTimer(job *Job) *time.Timer {
+	return time.AfterFunc(time.Until(job.deadline)/2, func() {
+		r.releaseWithoutTransaction(job,
+			"the pool had no free connection within half of the job's timeout")
+	})
+}
+
+// releaseWithoutTransaction releases a job that didn't get its transaction, unless its handler has
+// started or it was aborted. It reports whether the job's lease is now gone.
+func (r *jobRunner) releaseWithoutTransaction(job *Job, reason string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if job.startedInTx || job.leaseGone || !job.canAbort() {
+		return job.leaseGone
+	}
+	text := "could not begin its transaction: " + reason
+	job.log(r.log.Warn, "was released because it "+text)
+	job.slots.recordPoolError(reason)
+	job.abort(AbortStop) // don't start the handler if a connection becomes free later
+	job.sendUpdates(true)
+	job.leaseGone = true
+	r.discountJobs(job)
+	r.results.add(&operation{job: job, action: actionRelease, text: joinTruncated(text)})
+	if job.nextInGroup != nil {
+		r.releaseRest(job.nextInGroup)
+		job.nextInGroup = nil
+	}
+	return true
 }
 
 // releaseWaiting releases the queue's claimed jobs that have not started. The caller must hold mu.

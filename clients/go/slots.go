@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +15,8 @@ const (
 	defaultPrefetch  = 1000    // default for the Prefetch option
 	maxPrefetchBytes = 4000000 // per queue
 )
+
+const poolErrorTTL = 10 * time.Second // how long Health reports a pool error
 
 // slotManager tracks a worker's queues, and how many more jobs each of them can accept.
 type slotManager struct {
@@ -97,12 +100,41 @@ type queueSlots struct {
 	lastError   string        // why the server is rejecting claims for this queue
 	retryAt     time.Time     // when to retry after a rejected claim
 
+	crashUsesAttempt bool // true of the latest job, so probably of the next ones too
+	// Why a job last failed to get its transaction, and when. A success doesn't clear the error,
+	// because a pool that is a few connections short serves most jobs.
+	poolError   string
+	poolErrorAt time.Time
+
 	chunkSize        int                // jobs per slot, or 0 if the queue has no bulk handler
 	openChunks       map[*jobChunk]bool // chunks that hold a slot and are still filling
 	pendingCoolDowns int                // cool-downs that have not reached the server yet
 	// claimIsStale is set if a cool-down began while a claim was in flight. The jobs returned by
 	// that claim must be released.
 	claimIsStale bool
+}
+
+// problem returns why the worker currently fails to claim or start this queue's jobs, or "".
+func (q *queueSlots) problem() string {
+	if q.lastError == "" && time.Since(q.poolErrorAt) < poolErrorTTL {
+		return q.poolError
+	}
+	return q.lastError
+}
+
+// recordPoolError records that a job could not get its transaction.
+func (q *queueSlots) recordPoolError(reason string) {
+	q.poolError = fmt.Sprintf("cannot begin transactions for queue %q: %s", q.name, reason)
+	q.poolErrorAt = time.Now()
+}
+
+// maxWaiting returns how many claimed jobs may wait for a slot.
+func (q *queueSlots) maxWaiting() int {
+	// If the worker were killed, prefetched jobs would use an attempt without having started.
+	if q.crashUsesAttempt {
+		return 0
+	}
+	return q.prefetch
 }
 
 // freeCapacity returns how many more jobs the slots can start, beyond those already waiting.
@@ -120,7 +152,7 @@ func (q *queueSlots) freeCapacity() int {
 func (q *queueSlots) capacity() int {
 	prefetch := 0
 	if q.meanRunTime > 0 {
-		prefetch = min(int(prefetchWindow*time.Duration(q.limit)/q.meanRunTime), q.prefetch)
+		prefetch = min(int(prefetchWindow*time.Duration(q.limit)/q.meanRunTime), q.maxWaiting())
 		if prefetch*q.meanJobSize > maxPrefetchBytes {
 			prefetch = maxPrefetchBytes / q.meanJobSize
 		}

@@ -68,6 +68,11 @@ func (w *Worker) shutDown(claimerDone, writerDone <-chan struct{}) error {
 		waitFor(idle, 3*time.Second, nil)
 	}
 	<-released
+	// The jobs of an unresolved claim would count a crash if we exited now.
+	resolved := runInBackground(w.claimer.waitUntilResolved)
+	if !waitFor(resolved, time.Second, nil) {
+		w.lifecycle.waitWithinGrace(resolved)
+	}
 	w.results.drain()
 	// Jobs run again if their outcomes aren't recorded, so use any remaining grace period to send
 	// them.

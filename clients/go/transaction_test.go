@@ -111,19 +111,29 @@ func TestStepFailsIfItOutlivesItsTransaction(t *testing.T) {
 	checkOutcome(t, kind, "late", "completed 1 1")
 }
 
-func TestTimeoutWhileWaitingForTransactionSkipsHandler(t *testing.T) {
-	name := queue(t, ", timeout => '1 s'")
+// The begin function first fails, then ignores its context until the job has been released, and
+// finally works.
+func TestJobWithoutTransactionIsReleased(t *testing.T) {
+	name := queue(t, ", timeout => '4 s', max_attempts => 1")
 	kind := jobq.Define[int]("late", name)
 	w := worker(t, jobq.Queues{name: 1}, jobq.MaxJobs(1))
-	begun := false
-	jobq.HandleIn(w, kind, func(ofJob context.Context, run func(pgx.Tx, jobq.DB) error) error {
-		<-ofJob.Done()
+	id, _ := kind.Enqueue(ctx, pool, 0)
+	tries, calls := 0, 0
+	jobq.HandleIn(w, kind, func(_ context.Context, run func(pgx.Tx, jobq.DB) error) error {
+		switch tries++; tries {
+		case 1:
+			return errors.New("too many connections")
+		case 2:
+			equal(t, "Health().Healthy after a pool error", w.Health().Healthy, false)
+			untilValue(t, "ready", "SELECT state FROM jobq.job($1)", id)
+		}
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(tx, tx) })
 	}, func(context.Context, int, *jobq.Job, pgx.Tx) (any, error) {
-		begun = true
+		calls++
 		return nil, nil
 	})
-	_, _ = kind.Enqueue(ctx, pool, 0)
 	equal(t, "Run returned an error", w.Run(ctx) != nil, false)
-	equal(t, "the timed-out job's handler was called", begun, false)
+	equal(t, "tries and handler calls", [2]int{tries, calls}, [2]int{3, 1})
+	equal(t, "state and attempt",
+		value(t, "SELECT state || ' ' || attempt FROM jobq.job($1)", id), "completed 1")
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 )
 
@@ -18,6 +19,8 @@ const (
 )
 
 const progressInterval = time.Second // minimum time between a job's progress updates
+
+const maxHandOver = 500 * time.Millisecond // how long a transaction waits for the results loop
 
 // A finished job's unsent log lines count toward maxUnsentOperations, at one operation per
 // logBytesPerOperation bytes. Without this backpressure, unsent logs would pile up as new jobs
@@ -39,6 +42,15 @@ type updateBuffer struct {
 
 	progress       []byte    // the latest value, if it has not been sent
 	nextProgressAt time.Time // the earliest time for the next periodic update
+
+	unconfirmed []*operation // updates that the results loop has yet to store, in order
+}
+
+// confirm records that the server has responded to an update. The caller must hold mu.
+func (b *updateBuffer) confirm(o *operation) {
+	if i := slices.Index(b.unconfirmed, o); i >= 0 {
+		b.unconfirmed = slices.Delete(b.unconfirmed, i, i+1)
+	}
 }
 
 // Log appends a JSON value to the job log, which you can stream with [Follow].
@@ -175,8 +187,12 @@ func (j *Job) sendUpdates(withProgress bool) {
 	if buf == nil || j.leaseGone || j.slots == nil {
 		return
 	}
+	send := func(o *operation) {
+		buf.unconfirmed = append(buf.unconfirmed, o)
+		j.runner.results.add(o)
+	}
 	if withProgress && buf.progress != nil {
-		j.runner.results.add(&operation{job: j, action: actionProgress, value: buf.progress})
+		send(&operation{job: j, action: actionProgress, value: buf.progress})
 		buf.progress, buf.nextProgressAt = nil, time.Now().Add(progressInterval)
 	}
 	for !j.lockedByTx {
@@ -184,7 +200,7 @@ func (j *Job) sendUpdates(withProgress bool) {
 		if o == nil {
 			return
 		}
-		j.runner.results.add(o)
+		send(o)
 	}
 }
 
@@ -192,29 +208,70 @@ func (j *Job) sendUpdates(withProgress bool) {
 // through the results connection if possible, so that they survive a rollback. If the transaction
 // has already locked the job, they are written in the transaction instead.
 func (j *Job) writeUpdates(ctx context.Context, db DB, withProgress bool) error {
-	j.runner.mu.Lock()
-	needsFlush := j.updates != nil && j.slots != nil &&
-		(!j.lockedByTx || withProgress && j.updates.progress != nil)
-	if needsFlush {
-		j.sendUpdates(withProgress)
-		j.lockedByTx = true
+	updates, err := j.handOver(ctx, withProgress)
+	for i := 0; i < len(updates) && err == nil; i++ {
+		err = updates[i].writeIn(ctx, db)
 	}
-	j.runner.mu.Unlock()
-	if needsFlush {
-		if _, err := j.execute(ctx, nil,
-			&operation{action: actionFlush, final: true}, ""); err != nil {
-			return err
+	return err
+}
+
+// handOver flushes the job's buffered updates before the handler's transaction locks the job. It
+// returns the updates that may not have been stored, which the transaction must write itself. The
+// results loop may still send them, but the server ignores log lines whose seq it has seen.
+//
+// An update is postponed if the transaction already holds that lock, for example after replacing
+// the job's own unique key. And behind a full pooler, the results connection may be waiting for the
+// very server connection that the transaction occupies, so we can't wait for long.
+func (j *Job) handOver(ctx context.Context, withProgress bool) (updates []operation, err error) {
+	j.runner.mu.Lock()
+	defer j.runner.mu.Unlock()
+	buf := j.updates
+	if buf == nil {
+		return nil, nil
+	}
+	j.sendUpdates(withProgress)
+	j.lockedByTx = true
+	// Progress is left to the results loop for as long as possible, because other sessions would
+	// not see it until the transaction commits.
+	isNeeded := func(o *operation) bool {
+		return !o.handedOver && (withProgress || o.action == actionUpdate)
+	}
+	if slices.ContainsFunc(buf.unconfirmed, isNeeded) {
+		j.runner.mu.Unlock()
+		limited, cancel := context.WithTimeout(ctx, maxHandOver)
+		_, _ = j.execute(limited, nil, &operation{action: actionHandOver}, "")
+		cancel()
+		j.runner.mu.Lock()
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	for _, o := range buf.unconfirmed {
+		if isNeeded(o) {
+			o.handedOver = true
+			updates = append(updates, operation{
+				job: j, action: o.action, value: o.value, lines: o.lines, seq: o.seq, text: o.text,
+			})
 		}
 	}
-	j.runner.mu.Lock()
-	o := j.takeUpdates(math.MaxInt)
-	j.runner.mu.Unlock()
-	if o == nil {
-		return nil
+	if o := j.takeUpdates(math.MaxInt); o != nil {
+		// Omit seq: concurrent steps can write out of order, and only this transaction sends these
+		// lines.
+		o.seq = 0
+		updates = append(updates, *o)
+	}
+	return updates, nil
+}
+
+// writeIn stores an update in the handler's transaction, db.
+func (o *operation) writeIn(ctx context.Context, db DB) error {
+	if o.action == actionProgress {
+		return db.QueryRow(ctx, "SELECT jobq.progress($1, $2, $3::text::jsonb)::text",
+			o.job.ID, o.job.Token, string(o.value)).Scan(new(*string))
 	}
 	return db.QueryRow(ctx, `SELECT `+storeUpdatesSQL+` FROM (VALUES ($1::bigint, $2::bigint,
-		nullif($3::text, ''), NULL, nullif($4::text, ''))) x(j, t, lines, seq, cost)`,
-		j.ID, j.Token, o.linesJSON(), o.text).Scan(new(*string), new(*string))
+		nullif($3::text, ''), nullif($4::int, 0), nullif($5::text, ''))) x(j, t, lines, seq, cost)`,
+		o.job.ID, o.job.Token, o.linesJSON(), o.seq, o.text).Scan(new(*string), new(*string))
 }
 
 // sendUpdateBatches splits updates into statements of about maxBatchBytes, because a statement
@@ -241,6 +298,9 @@ func (o *operation) linesJSON() string {
 
 // recoverUpdate bisects a rejected update to isolate the bad log line or cost.
 func (r *resultWriter) recoverUpdate(o *operation, err error) {
+	r.mu.Lock()
+	o.job.updates.confirm(o) // it would fail the handler's transaction, too
+	r.mu.Unlock()
 	switch {
 	case sqlState(err) == "JQ001": // lost lease, which the heartbeat or outcome will report
 	case classifyError(err) == classRejected &&

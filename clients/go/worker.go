@@ -76,6 +76,7 @@ func buildWorker(s *workerConfig) *Worker {
 		conn:        newConnection(s, "fetching jobs", closed),
 		emptyQueues: map[*queueSlots]bool{},
 	}
+	w.claimer.lostClaims = &lostClaims{workerConfig: s, mu: mu, conn: w.claimer.conn}
 	w.claimer.conn.onConnect = w.claimer.initSession
 	return w
 }

@@ -1,0 +1,82 @@
+package jobq
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+)
+
+const (
+	undoInterval = 250 * time.Millisecond
+	// Stop claiming while this many lost claims are still running, so that blocked claims don't
+	// pile up on the server. A single one may just be stuck on a dead connection.
+	maxLostClaims = 2
+)
+
+// claimID identifies a claim to jobq._undo_claim.
+type claimID int64
+
+// newClaimID returns a random, nonzero ID.
+func newClaimID() claimID {
+	var b [8]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return claimID(binary.BigEndian.Uint64(b[:]) | 1)
+}
+
+func (id claimID) param() queryParam { return textParam(strconv.FormatInt(int64(id), 10)) }
+
+// lostClaims undoes claims whose response was lost, so that their jobs are released instead of
+// counting a crash when the leases expire. Only the claim loop modifies it. Except for undo, its
+// methods require mu.
+type lostClaims struct {
+	*workerConfig
+	mu   *sync.Mutex
+	conn *connection
+
+	ids        []claimID
+	nextUndoAt time.Time
+}
+
+func (l *lostClaims) isEmpty() bool { return len(l.ids) == 0 }
+
+func (l *lostClaims) isFull() bool { return len(l.ids) >= maxLostClaims }
+
+func (l *lostClaims) isDue(now time.Time) bool { return !l.isEmpty() && !now.Before(l.nextUndoAt) }
+
+func (l *lostClaims) add(id claimID) { l.ids, l.nextUndoAt = append(l.ids, id), time.Time{} }
+
+// clear gives up. Any leases will expire.
+func (l *lostClaims) clear() { l.ids = nil }
+
+// undo undoes the claims that have finished, and keeps the others for the next call. It returns an
+// error if the server is unavailable.
+func (l *lostClaims) undo() error {
+	defer func() { l.nextUndoAt = time.Now().Add(undoInterval) }()
+	for _, id := range slices.Clone(l.ids) {
+		done, err := l.undoOne(id)
+		if err != nil {
+			return err
+		}
+		if done {
+			l.mu.Lock()
+			l.ids = slices.DeleteFunc(l.ids, func(other claimID) bool { return other == id })
+			l.mu.Unlock()
+		}
+	}
+	return nil
+}
+
+// undoOne returns false if the claim is still running.
+func (l *lostClaims) undoOne(id claimID) (done bool, err error) {
+	err = l.conn.query(5*time.Second, "SELECT jobq._undo_claim($1)", []queryParam{id.param()},
+		func(row [][]byte) { done = row[0][0] != 0 })
+	if err != nil && classifyError(err) == classRejected {
+		l.log.Error("could not release the jobs of a claim whose response was lost: " +
+			describeError(err))
+		return true, nil
+	}
+	return done, err
+}
