@@ -55,6 +55,11 @@ async def decorated(address):
     return (await Order.objects.acreate(address=address)).address
 
 
+@task(atomic=True)
+def atomic_echo(value):
+    return value
+
+
 @task(unique_key=lambda kind: kind)
 def misbehave(kind):
     if kind == "sql":

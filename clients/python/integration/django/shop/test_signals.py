@@ -4,12 +4,12 @@ import dataclasses
 from unittest import mock
 
 import jobq
-from django.db import connection
+from django.db import OperationalError, connection, transaction
 from django.test import TransactionTestCase
 from jobq._job.actions import Action
 from jobq._worker import results
 
-from shop.tasks import charge, echo, misbehave, signals
+from shop.tasks import atomic_echo, charge, echo, misbehave, signals
 from shop.test_guest import work
 
 
@@ -51,11 +51,11 @@ class Signals(TransactionTestCase):
     def test_a_rejected_completion_is_not_reported_as_a_success(self):
         finished, send_batch = self.record(signals.task_finished), results.send_batch
 
-        def fail_first(db, batch, lock_timeout):
+        def fail_first(db, batch, *timeouts):
             if batch[0].action is Action.COMPLETE:
                 run = batch[0].run
                 db.query("SELECT jobq.fail($1, $2)", str(run.id), run.token, timeout=60)
-            return send_batch(db, batch, lock_timeout)
+            return send_batch(db, batch, *timeouts)
 
         echo.enqueue(1)
         with mock.patch.object(results, "send_batch", fail_first):
@@ -66,10 +66,10 @@ class Signals(TransactionTestCase):
         finished, send_batch = self.record(signals.task_finished), results.send_batch
         errors = [jobq.errors.ServerError("55P03", "lock timeout")]
 
-        def locked_once(db, batch, lock_timeout):
+        def locked_once(db, batch, *timeouts):
             if batch[0].action is Action.COMPLETE and errors:
                 raise errors.pop()
-            return send_batch(db, batch, lock_timeout)
+            return send_batch(db, batch, *timeouts)
 
         echo.enqueue(1)
         with mock.patch.object(results, "send_batch", locked_once):
@@ -100,3 +100,27 @@ class Signals(TransactionTestCase):
         self.assertEqual({stored(task).status for task in tasks}, {"SUCCESSFUL"})
         for call in ("jobq.job(", "jobq._result_fits(", "jobq._complete_many("):
             self.assertEqual(sum(call in sql for sql in sent), 1, call)
+
+    def test_atomic_task_that_cannot_begin_is_released_and_finishes_once(self):
+        started, finished = self.record(signals.task_started), self.record(signals.task_finished)
+        enter, errors = transaction.Atomic.__enter__, [OperationalError("too many connections")]
+
+        def fail_once(atomic):
+            if errors:
+                raise errors.pop()
+            return enter(atomic)
+
+        result = charge.enqueue("ada", 1)
+        with mock.patch.object(transaction.Atomic, "__enter__", fail_once):
+            work()
+        self.assertEqual((errors, len(started), len(finished)), ([], 1, 1))
+        self.assertEqual((stored(result).status, stored(result).attempts), ("SUCCESSFUL", 1))
+
+    def test_atomic_task_checks_a_large_result_without_the_workers_connection(self):
+        """Behind a full pooler, that connection would wait for the task's transaction."""
+        result = atomic_echo.enqueue("x" * 2000)
+        with mock.patch.object(results, "send_batch", wraps=results.send_batch) as send_batch:
+            work()
+        self.assertEqual(stored(result).return_value, "x" * 2000)
+        actions = [call.args[1][0].action for call in send_batch.call_args_list]
+        self.assertNotIn(Action.RESULT_FITS, actions)
