@@ -135,11 +135,13 @@ class JobTransaction implements JobWriter {
 	// part of the transaction. isLast means that the statement may release the lease.
 	async #lockJob(run: JobRun, { isLast }: { isLast: boolean }): Promise<void> {
 		this.#checkOpen(run);
-		const hasUnsent = run.updates && (!run.lockedByTx || (isLast && run.updates.progress));
+		const hasUnsent = run.updates && (!run.lockedByTx || isLast);
 		const unconfirmed = hasUnsent ? this.#results.handOver(run) : [];
 		run.lockedByTx = true;
 		if (run.updates === null) return;
 		for (const update of await unconfirmed) {
+			// Writing the progress would lock it, and keep later values from being stored.
+			if (update.action === 'progress' && !isLast) continue;
 			await this.#guardedQuery(run, ...buildStatement([update]));
 		}
 		for (const update of takeLog(run)) {
