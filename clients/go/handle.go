@@ -122,7 +122,7 @@ func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 // HandleIn is like [HandleTx], but for any database library, such as GORM. The begin function must
 // open a transaction and call run, passing that transaction both as your own type and as a [DB]. It
 // must commit if run returns nil, and otherwise roll back. If it returns an error without calling
-// run, the job is released, unless the error comes from a closed pool.
+// run, the job is released.
 //
 // Open the transaction with the context you are given, and limit its duration with [Timeout]. If
 // your own deadline expires, database/sql rolls back. The worker cannot distinguish that from a
@@ -230,7 +230,8 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			if err == nil && job.runner != nil {
 				return value, errCommitted
 			}
-			if job.slots != nil && !job.startedInTx && !isClosedPool(err) &&
+			stoppedWorker := pool.source != nil && isClosedPool(err)
+			if job.slots != nil && !job.startedInTx && !stoppedWorker &&
 				w.runner.releaseWithoutTransaction(job, describeError(err)) {
 				// Keep the slot, since the next job would fail too.
 				waitFor(w.lifecycle.stopRequested, poolRetryDelay, nil)

@@ -233,21 +233,6 @@ func TestClosedPoolStopsWorker(t *testing.T) {
 	}
 }
 
-func TestHandleInWithClosedPoolDoesNotStopWorker(t *testing.T) {
-	name := queue(t, "")
-	old := stdlib.OpenDBFromPool(pool)
-	_ = old.Close()
-	kind := jobq.Define[int]("do", name, jobq.MaxAttempts(1))
-	w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(newTestLogger(t)))
-	jobq.HandleIn(w, kind,
-		func(context.Context, func(*sql.Tx, jobq.DB) error) error { return old.Ping() },
-		func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
-	_, _ = kind.EnqueueMany(ctx, pool, make([]int, 2))
-	equal(t, "Run()", fmt.Sprint(w.Run(ctx)), "<nil>")
-	equal(t, "number of dead jobs",
-		value(t, "SELECT count(*) FROM jobq.dead_letters WHERE queue = $1", name), 2)
-}
-
 func TestPoolExhaustionIsReported(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)

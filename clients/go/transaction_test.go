@@ -122,7 +122,9 @@ func TestJobWithoutTransactionIsReleased(t *testing.T) {
 	jobq.HandleIn(w, kind, func(_ context.Context, run func(pgx.Tx, jobq.DB) error) error {
 		switch tries++; tries {
 		case 1:
-			return errors.New("too many connections")
+			closed := stdlib.OpenDBFromPool(pool) // unlike with HandleSQL, the worker carries on
+			_ = closed.Close()
+			return closed.Ping()
 		case 2:
 			equal(t, "Health().Healthy after a pool error", w.Health().Healthy, false)
 			untilValue(t, "ready", "SELECT state FROM jobq.job($1)", id)
