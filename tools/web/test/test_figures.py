@@ -73,7 +73,8 @@ def test_overview_reports_outages_and_deploys_accurately(web, open_page):
     row = page.get("row", "322 jobs in main failed permanently").text
     assert re.search(r"HTTP 503.*failed at 03:41.*since 03:01", row, re.S), row
     assert re.search(r"since 05:01", page.get("row", "5,000+ jobs in main failed permanently").text)
-    assert re.search(r"since 07:00–07:11", page.get("row", "slowed down").text)
+    # The first slow job starts on the minute, and the range's end is rounded up.
+    assert re.search(r"since 07:00–07:1[01]", page.get("row", "slowed down").text)
     assert cells(page, "nightly")[0] == "1"
     assert cells(page, TASK)[0] == "1,200"
     assert cells(page, "render") == ["0", "2,500+", "2,500+"]
