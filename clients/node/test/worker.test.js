@@ -506,6 +506,21 @@ test('closing the pool while a job waits for a connection does not use an attemp
 	assert.match((await getJob({ query: sql }, id)).state, /ready|delayed/);
 });
 
+test('a worker whose pool never frees up releases its job, and exits as stuck', async (t) => {
+	const job = defineJob('one', { queue: await queue(t) });
+	const id = await job.enqueue({ query: sql }, 1, { maxAttempts: 1, timeout: '6 s' });
+	const tx = new Pool({ connectionString: url, max: 1 });
+	const leaked = await tx.connect();
+	t.after(() => {
+		leaked.release();
+		return tx.end();
+	});
+	const options = { queues: { [job.queue]: 1 }, stuckAfter: 100, logger: loggerInto([]) };
+	await assert.rejects(new Worker(url, options).handle(job, { tx }, String).run(), /stuck/);
+	const { state, attempt } = await getJob({ query: sql }, id);
+	assert.deepEqual([state, attempt], ['ready', 0]);
+});
+
 test('new Worker() rejects a pool as its database argument', () => {
 	assert.throws(() => new Worker(new Pool(), { queues: { q: 1 } }), /TypeError.*not a pool/);
 });

@@ -38,6 +38,7 @@ export class JobRun {
 	leaseGone = false; // we no longer hold the lease, so the handler's outcome is ignored
 	finished = false; // the handler has returned
 	draining = false;
+	blockedOnPool = false; // released while waiting for its pool, but still occupying a slot
 	// The handler's transaction has locked the job, so writes on the worker's connection would
 	// block.
 	lockedByTx = false;

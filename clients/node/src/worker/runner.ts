@@ -276,7 +276,11 @@ export class JobRunner {
 		const wait = (run.deadline - performance.now()) / 2;
 		if (wait > MAX_TIMER_MS) return undefined;
 		const reason = "the pool had no free connection within half of the job's timeout";
-		return setTimeout(() => this.#releaseWithoutTransaction(run, reason), Math.max(wait, 0));
+		const release = () => {
+			run.blockedOnPool = true;
+			this.#releaseWithoutTransaction(run, reason);
+		};
+		return setTimeout(release, Math.max(wait, 0));
 	}
 
 	// Releases a job whose handler could not start because it didn't get its transaction.
@@ -512,7 +516,8 @@ export class JobRunner {
 		let stuckQueue;
 		const counts = new Map<QueueSlots<JobRun>, number>();
 		const isStuck = (run: JobRun) =>
-			run.abortedAt <= cutoff && run.abortReason !== 'stop' && !run.presumedLost;
+			run.abortedAt <= cutoff &&
+			(run.blockedOnPool || (run.abortReason !== 'stop' && !run.presumedLost));
 		// Caches whether all of a chunk's jobs are stuck.
 		const chunks = new Map<JobChunk<JobRun> | null, boolean>();
 		for (const run of this.running) {
@@ -521,7 +526,9 @@ export class JobRunner {
 			if (run.chunk && hasSlot) chunks.set(run.chunk, run.chunk.runs.every(isStuck));
 			if (chunks.get(run.chunk) === false) continue;
 			if (!this.stuck.has(run)) {
-				const reason = `its handler did not stop when aborted (${run.abortReason})`;
+				const reason = run.blockedOnPool
+					? 'it is still waiting for a connection from its pool'
+					: `its handler did not stop when aborted (${run.abortReason})`;
 				this.#log.job('error', run, `is stuck: ${reason}`);
 			}
 			this.stuck.add(run);
