@@ -42,6 +42,7 @@ class Action(enum.IntEnum):
     # instead, as (action, *arguments) rows, and the handler must write them itself.
     HAND_OVER = enum.auto()
     # Never queued. Makes a pending HAND_OVER respond now, with all updates that may not be stored.
+    # That includes the progress unless the argument is None.
     END_HAND_OVER = enum.auto()
     QUERY = enum.auto()  # any statement, followed by its parameters; never batched
 

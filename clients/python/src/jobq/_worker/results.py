@@ -118,7 +118,7 @@ class ResultWriter(threading.Thread):
         # Mark the future as running, so that cancelling the handler's task doesn't cancel it too.
         reply.set_running_or_notify_cancel()
         if action is Action.END_HAND_OVER:
-            self._end_hand_over(run)
+            self._end_hand_over(run, with_progress=values[0] is not None)
             reply.set_result([])
         elif action is not Action.HAND_OVER:
             self._add(operation)
@@ -132,7 +132,7 @@ class ResultWriter(threading.Thread):
             self._add(operation)
         return reply
 
-    def _end_hand_over(self, run: JobRun) -> None:
+    def _end_hand_over(self, run: JobRun, with_progress: bool) -> None:
         """Responds to the job's pending hand-over, if any, with the updates we have yet to store.
 
         We still send those that we had taken. That is harmless, because the server ignores log
@@ -142,10 +142,14 @@ class ResultWriter(threading.Thread):
             if (operation := self._hand_overs.pop(run, None)) is None:
                 return
             run.locked_by_tx = True
-            updates = [update for update in self._unconfirmed if update.run is run]
+            updates = [
+                update
+                for update in self._unconfirmed
+                if update.run is run and (with_progress or update.action is not Action.PROGRESS)
+            ]
             for update in updates:
                 del self._unconfirmed[update]
-            updates += take_log(run) + take_progress(run)
+            updates += take_log(run) + (take_progress(run) if with_progress else [])
         assert operation.reply is not None
         operation.reply.set_result(as_rows(updates))
 

@@ -172,8 +172,11 @@ def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value:
 def _call_with_connection(run: JobRun, db: Any) -> Any:
     """Calls the handler, unless its lease or deadline expired while waiting for a connection."""
     now = time.monotonic()
-    if run.awaiting_tx and now >= run.tx_deadline:  # the worker may be releasing the job already
-        raise TimeoutError(NO_FREE_CONNECTION)
+    if run.awaiting_tx and run.deadline is not None:
+        # Give up a little before the worker's timer does, which runs in another thread or process.
+        margin = (run.deadline - run.tx_deadline) / 10
+        if now >= run.tx_deadline - margin:
+            raise TimeoutError(NO_FREE_CONNECTION)
     if not run.can_start(now):
         raise asyncio.CancelledError(run.abort_reason)
     run.set_awaiting_tx(False)

@@ -77,13 +77,14 @@ class JobTransaction:
                 "cannot run a step or wait after the job's transaction has finished. Did you"
                 " forget an await?"
             )
-        return self._send(self._call_plan(action, values), hand_over=True)
+        is_last = action in (Action.SUSPEND, Action.AWAIT)
+        return self._send(self._call_plan(action, values), hand_over=True, is_last=is_last)
 
     def finish(self, result: str | None) -> Any:
         """Completes the job, unless it is suspended."""
         self._run.set_finishing_in_tx(True)
         has_updates = self._run.updates is not None and not self._run.suspended
-        return self._send(self._finish_plan(result), hand_over=has_updates)
+        return self._send(self._finish_plan(result), hand_over=has_updates, is_last=True)
 
     def resend_updates(self) -> list[concurrent.futures.Future[Rows]]:
         """Resends rolled-back updates through the worker's connection."""
@@ -130,16 +131,16 @@ class JobTransaction:
             yield "RELEASE jobq_updates", ()
         return (yield from plan)
 
-    def _hand_over(self) -> Rows:
+    def _hand_over(self, is_last: bool) -> Rows:
         """Flushes the job's updates, and returns those that this transaction must write itself."""
         reply = self._run.writer.call(self._run, Action.HAND_OVER)
         try:
             return reply.result(MAX_HAND_OVER)
         except TimeoutError:
-            self._run.writer.call(self._run, Action.END_HAND_OVER)
+            self._end_hand_over(is_last)
             return reply.result()
 
-    async def _hand_over_async(self) -> Rows:
+    async def _hand_over_async(self, is_last: bool) -> Rows:
         reply = self._run.writer.call(self._run, Action.HAND_OVER)
         if reply.done():
             return reply.result()
@@ -147,19 +148,23 @@ class JobTransaction:
             async with asyncio.timeout(MAX_HAND_OVER):
                 return await asyncio.wrap_future(reply)
         except TimeoutError:
-            self._run.writer.call(self._run, Action.END_HAND_OVER)
+            self._end_hand_over(is_last)
             return await asyncio.wrap_future(reply)
 
-    def _send(self, plan: QueryPlan[Rows], hand_over: bool) -> PendingResponse:
+    def _end_hand_over(self, is_last: bool) -> None:
+        # Writing the progress locks it, so do that only if this call may release the lease.
+        self._run.writer.call(self._run, Action.END_HAND_OVER, "progress" if is_last else None)
+
+    def _send(self, plan: QueryPlan[Rows], hand_over: bool, is_last: bool) -> PendingResponse:
         if self._run.definition.is_async:
-            return self._send_async(plan, hand_over)
-        unsent = self._hand_over() if hand_over else []
+            return self._send_async(plan, hand_over, is_last)
+        unsent = self._hand_over(is_last) if hand_over else []
         future: concurrent.futures.Future[Any] = concurrent.futures.Future()
         future.set_result(drivers.run_plan(self._db, self._with_updates_first(unsent, plan)))
         return future
 
-    async def _send_async(self, plan: QueryPlan[Rows], hand_over: bool) -> Rows:
+    async def _send_async(self, plan: QueryPlan[Rows], hand_over: bool, is_last: bool) -> Rows:
         async with self._send_lock:
-            unsent = await self._hand_over_async() if hand_over else []
+            unsent = await self._hand_over_async(is_last) if hand_over else []
             rows = drivers.run_plan(self._db, self._with_updates_first(unsent, plan))
             return await rows if inspect.isawaitable(rows) else rows
