@@ -77,6 +77,7 @@ my %values = (
 	queue_id => 1,
 	batch => $batch,
 	token => $token,
+	claim_id => 1,
 	worker => 'w',
 	job_ids => '{' . join(',', @jobs) . '}',
 	tokens => '{' . join(',', ($token) x @jobs) . '}',

@@ -173,11 +173,15 @@ test('progress and timeout writes for a locked job do not block other jobs', asy
 	await ends('dead', 1, []);
 });
 
-test('the handler never runs if its job times out while waiting for a transaction', async (t) => {
+test('a transaction that arrives after its job was released does not run the handler', async (t) => {
 	const job = defineJob('late', { queue: await queue(t) });
-	const id = await job.enqueue(db, {}, { timeout: '1 s', maxAttempts: 1 });
-	const worker = new Worker(url, { queues: { [job.queue]: 1 }, maxJobs: 1, logger: quiet });
-	const tx = (work) => untilJobs([id], 'dead').then(() => work(db));
+	const id = await job.enqueue(db, {}, { timeout: '6 s', maxAttempts: 1 });
+	const worker = new Worker(url, { queues: { [job.queue]: 1 }, logger: quiet });
+	const tx = async (work) => {
+		await untilJobs([id], 'ready');
+		worker.stop();
+		return work(db);
+	};
 	const handler = t.mock.fn();
 	await worker.handle(job, { tx }, handler).run();
 	assert.equal(handler.mock.callCount(), 0);
