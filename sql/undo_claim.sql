@@ -25,12 +25,16 @@ SELECT string_agg(payload::text, ' ' ORDER BY group_key, ordinality) AS jobs
 SELECT jobq._undo_claim(-8);
 SELECT active FROM jobq.queues WHERE queue = 'b';
 
--- Without the consume privilege, the call changes nothing.
+-- The caller needs the consume privilege, and releases nothing in other roles' queues.
 BEGIN;
 CREATE ROLE regress_jobq_producer;
 SELECT jobq.grant_queue('a', 'regress_jobq_producer', '{enqueue,read}');
 SET LOCAL ROLE regress_jobq_producer;
 SELECT outcome($$SELECT jobq._undo_claim(7)$$);
+RESET ROLE;
+SELECT jobq.grant_queue('b', 'regress_jobq_producer', '{consume}');
+SET LOCAL ROLE regress_jobq_producer;
+SELECT jobq._undo_claim(7);
 SELECT active FROM jobq.queues WHERE queue = 'a';
 ROLLBACK;
 SELECT outcome($$SELECT jobq._undo_claim(NULL)$$);

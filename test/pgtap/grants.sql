@@ -95,7 +95,7 @@ INSERT INTO expected
 		('_enqueue_json', 'e', $$SELECT jobq._enqueue_json('{q}', '1', NULL) > 0$$),
 		('_dequeue_any', 'c',
 			$$SELECT jobq._dequeue_any('{{q}}', 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)$$),
-		('_undo_claim', 'x', $$SELECT jobq._undo_claim(1)$$),
+		('_undo_claim', 'c', $$SELECT jobq._undo_claim(1)$$),
 		('_complete_many', 'c',
 			$$SELECT jobq._complete_many(ARRAY[{active}, {done}], ARRAY[{token}, {done_token}],
 				NULL, NULL)$$),

@@ -226,7 +226,7 @@ for my $role (sort keys %answers)
 {
 	my $of = $answers{$role};
 	my @refused = grep { $role ne 'monitor' || $_ ne 'metrics' } @closed,
-	  qw(fence once once_done test_clock test_settle);
+	  qw(_undo_claim fence once once_done test_clock test_settle);
 
 	is_deeply(
 		[
