@@ -1,13 +1,16 @@
 """Checkpoints. The conformance scenarios cover what all libraries share."""
 
 import asyncio
+import concurrent.futures
 import datetime
+import itertools
 
 import psycopg
 import pytest
 from conftest import working
 
 import jobq
+from jobq._job.run import InMemoryWriter
 
 
 def test_perform_starts_from_a_checkpoint_and_reports_new_ones():
@@ -20,6 +23,33 @@ def test_perform_starts_from_a_checkpoint_and_reports_new_ones():
     saved = []
     result = export.perform(1, checkpoint={"page": 4}, on_checkpoint=saved.append)
     assert saved == [result] == [[5, "2030-01-02"]]
+
+
+@pytest.mark.parametrize("rejected", [None, 0, 1, 2])
+def test_overlapping_saves_keep_the_last_stored_value_in_any_wakeup_order(monkeypatch, rejected):
+    responses = []
+
+    def call(*_):
+        responses.append(concurrent.futures.Future())
+        return responses[-1]
+
+    monkeypatch.setattr(InMemoryWriter, "call", call)
+
+    @jobq.job(queue="unused")
+    async def export(order, job):
+        responses.clear()
+        saves = [asyncio.create_task(job.save_checkpoint(page)) for page in range(3)]
+        await asyncio.sleep(0)  # let them all send their values
+        for page in order:
+            if page == rejected:
+                responses[page].set_exception(OSError())
+            else:
+                responses[page].set_result([])
+            await asyncio.gather(saves[page], return_exceptions=True)
+        return job.checkpoint
+
+    for order in map(list, itertools.permutations(range(3))):
+        assert asyncio.run(export.perform(order)) == (1 if rejected == 2 else 2), order
 
 
 def test_retry_resumes_from_the_last_successfully_saved_checkpoint(db, queue, jobs):

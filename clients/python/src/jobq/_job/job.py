@@ -209,7 +209,7 @@ class Job:
         It has been through JSON, so a `datetime` comes back as a `str`, and keys are sorted as in
         a step's result.
         """
-        return self._steps.get(CHECKPOINT_STEP)
+        return self._run.saved_steps.get(CHECKPOINT_STEP)
 
     def save_checkpoint(self, value: object) -> Any:
         """Overwrites the job's checkpoint, so that its next run can continue from there.
@@ -230,21 +230,11 @@ class Job:
         return self._finish(self._save_checkpoint(text))
 
     async def _save_checkpoint(self, text: str) -> None:
-        async def save() -> None:
-            await self._run.request(Action.CHECKPOINT, text, is_save=True)
-            self._steps[CHECKPOINT_STEP] = as_stored(json.loads(text))
-
-        await self._run.save_checkpoint(save)
+        await self._run.save_checkpoint(lambda: self._run.store_checkpoint(text))
 
     def _finish(self, call: _CoroutineOf[Any]) -> Any:
         """Returns the call for an async handler to await, or runs it for a sync handler."""
         return call if self._run.is_async else run_sync(call)
-
-    @property
-    def _steps(self) -> dict[str, Any]:
-        if self._run.steps is None:
-            self._run.steps = {}
-        return self._run.steps
 
     # For a sync `function`, step() is typed as returning Any, because whether the result must be
     # awaited depends on whether the handler is async.
@@ -329,7 +319,7 @@ class Job:
             # A step that wasn't awaited can outlive its job. No replay will need its result.
             if run.outcome != "completed" or run.call_in_tx is not None:
                 raise
-        self._steps[name] = stored
+        run.saved_steps[name] = stored
         return stored
 
     def _record_step_error(self, name: str, cause: Exception) -> Exception:

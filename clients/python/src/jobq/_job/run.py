@@ -9,6 +9,7 @@ import abc
 import asyncio
 import concurrent.futures
 import contextlib
+import json
 import logging
 import threading
 import time
@@ -25,7 +26,7 @@ from .._db.queue_settings import QueueOptions
 from .._literals import RunOutcome
 from .._text import UnreadableJson
 from ..errors import Discard, RetryIn, ServerError
-from .actions import Action
+from .actions import CHECKPOINT_STEP, Action
 from .lifecycle import Lifecycle
 from .outcomes import LEASE_NOT_RENEWED, NoHandler, Outcome
 from .update_buffer import UpdateBuffer
@@ -157,6 +158,9 @@ class JobRun(Lifecycle):
     """One run of a job. Times are on the monotonic clock unless noted."""
 
     __slots__ = (
+        "_cached_checkpoint_number",
+        "_checkpoint_lock",
+        "_checkpoints_sent",
         "_payload",
         "aborted_at",
         "attempt",
@@ -237,6 +241,9 @@ class JobRun(Lifecycle):
         self.returned_awaitable = False  # a sync handler returned an awaitable
         self.token = token
         self.steps: dict[str, Any] | None = None
+        self._checkpoint_lock = threading.Lock()
+        self._checkpoints_sent = 0
+        self._cached_checkpoint_number = 0  # which save `steps` holds, counting from 1
         self.finished_waits: dict[str, Any] | None = None  # fetched when first needed
         # The handler's exception, which a framework adapter saves for its on_finished hook.
         self.task_error: BaseException | None = None
@@ -279,6 +286,13 @@ class JobRun(Lifecycle):
     @property
     def is_async(self) -> bool:
         return self.definition.is_async or self.returned_awaitable
+
+    @property
+    def saved_steps(self) -> dict[str, Any]:
+        """`steps`, created if necessary."""
+        if self.steps is None:
+            self.steps = {}
+        return self.steps
 
     @property
     def crash_uses_attempt(self) -> bool:
@@ -342,7 +356,24 @@ class JobRun(Lifecycle):
     async def request(self, action: Action, *values: str | None, is_save: bool = False) -> Rows:
         """Like `call`, but waits for the response. An abort interrupts that unless `is_save`."""
         self.raise_if_over()
-        response = self.call(action, *values)
+        return await self._receive(self.call(action, *values), is_save)
+
+    async def store_checkpoint(self, text: str) -> None:
+        """Sends a checkpoint, and then caches it in `steps` unless a later one is already there.
+
+        The server stores overlapping saves in the order they were sent, but the tasks or threads
+        that sent them can wake up in any order.
+        """
+        with self._checkpoint_lock:
+            self._checkpoints_sent = number = self._checkpoints_sent + 1
+            response = self.call(Action.CHECKPOINT, text)
+        await self._receive(response, is_save=True)
+        with self._checkpoint_lock:
+            if number > self._cached_checkpoint_number:
+                self._cached_checkpoint_number = number
+                self.saved_steps[CHECKPOINT_STEP] = as_stored(json.loads(text))
+
+    async def _receive(self, response: PendingResponse, is_save: bool) -> Rows:
         if not isinstance(response, concurrent.futures.Future):
             return await response
         await (self.until_saved if is_save else self.until_responded)(response)
