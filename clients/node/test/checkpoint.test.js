@@ -4,7 +4,7 @@
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const { Pool } = require('pg');
-const { defineJob, getJob, runAll, Snooze, Worker } = require('..');
+const { defineJob, runAll, Worker } = require('..');
 const { url, sql, queue } = require('./support');
 
 const db = { query: sql };
@@ -27,16 +27,26 @@ test('perform() passes in an initial checkpoint and reports saved checkpoints', 
 	assert.deepEqual(saved, ['1970-01-01T00:00:00.007Z']);
 });
 
-test('the last of several concurrent saveCheckpoint() calls wins', async (t) => {
-	const definition = handled(await queue(t), async (_, job) => {
-		if (job.checkpoint !== undefined) return job.checkpoint;
-		await Promise.all([2, 1, 0].map((value) => job.saveCheckpoint(value)));
-		return new Snooze(0);
+for (const transactional of [false, true]) {
+	const handler = transactional ? 'a transactional handler' : 'a plain handler';
+	test(`the last of several concurrent saveCheckpoint() calls wins in ${handler}`, async (t) => {
+		const tx = new Pool({ connectionString: url });
+		t.after(() => tx.end());
+		const seen = [];
+		const definition = handled(await queue(t), transactional ? { tx } : {}, async (_, job) => {
+			job.log('the first save has to wait for this line');
+			if (job.checkpoint === undefined)
+				await Promise.all([2, 1, 0].map((value) => job.saveCheckpoint(value)));
+			seen.push(job.checkpoint);
+			await job.suspend('go');
+		});
+		const id = await definition.enqueue(db, {});
+		await runAll(url, [definition]);
+		await sql("SELECT jobq.signal($1, 'go')", [id]);
+		await runAll(url, [definition]);
+		assert.deepEqual(seen, [0, 0]);
 	});
-	const id = await definition.enqueue(db, {});
-	await runAll(url, [definition]);
-	assert.equal((await getJob(db, id)).result, 0);
-});
+}
 
 test('a transaction that is retried after a conflict sees the committed checkpoint', async (t) => {
 	const tx = new Pool({ connectionString: url });

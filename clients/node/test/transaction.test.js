@@ -4,6 +4,7 @@
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const { once } = require('events');
+const { promisify } = require('util');
 const { defineJob, enqueued, signal, Worker } = require('..');
 const { queryRows } = require('../dist/db/database');
 const drivers = require('./drivers');
@@ -37,6 +38,17 @@ async function start(t, kind, handler, options) {
 		return error;
 	};
 	return { id, job, worker, driver, ends };
+}
+
+// Resolves when a pg client sends a statement that contains the text.
+function untilSent(t, client, text) {
+	const query = client.query.bind(client);
+	return new Promise((resolve) => {
+		t.mock.method(client, 'query', (...args) => {
+			if (JSON.stringify(args).includes(text)) resolve();
+			return query(...args);
+		});
+	});
 }
 
 for (const kind of ['pool', ...Object.keys(drivers)]) {
@@ -148,6 +160,52 @@ test('job.step() is rejected after its transaction has ended', async (t) => {
 		return tx.query(CONFLICT);
 	});
 	await ends('completed', 1, []);
+});
+
+test("a step that finishes during the handler's last flush is still saved", async (t) => {
+	let step;
+	const { ends } = await start(t, 'pool', async (me, tx, write) => {
+		await write(1);
+		me.log('unsent');
+		step = me.step('late', () => promisify(process.nextTick)().then(() => 'saved'));
+		return 'result';
+	});
+	await ends('completed', 1, [1]);
+	assert.equal(await step, 'saved');
+});
+
+test("a step that finishes during the job's completion cannot roll it back", async (t) => {
+	let step;
+	const { ends } = await start(t, 'pool', async (me, tx, write) => {
+		await write(1);
+		step = me.step('late', () => untilSent(t, tx, 'jobq.complete(')).catch((error) => error);
+		return 'result';
+	});
+	await ends('completed', 1, [1]);
+	assert.equal((await step).name, 'LeaseEnded');
+});
+
+test('a handler that has returned cannot commit as suspended', async (t) => {
+	const handler = async (me, tx, write) => {
+		await write(1);
+		me.suspend('not awaited').catch(() => {});
+		await untilSent(t, tx, 'jobq.suspend(');
+	};
+	const { ends } = await start(t, 'pool', handler, { maxAttempts: 1 });
+	assert.match(await ends('dead', 1, []), /caught Suspended and returned/);
+});
+
+test('the attempt fails if COMMIT rolls the transaction back', async (t) => {
+	const handler = async (me, tx, write) => {
+		await write(1);
+		try {
+			await me.suspend('paid');
+		} finally {
+			await tx.query('SELECT 1 / 0').catch(() => {});
+		}
+	};
+	const { ends } = await start(t, 'pool', handler, { maxAttempts: 1 });
+	assert.match(await ends('dead', 1, []), /was rolled back/);
 });
 
 test('progress and timeout writes for a locked job do not block other jobs', async (t) => {

@@ -26,6 +26,8 @@ const TX_ENDED_MESSAGE =
 	'retried, because that could repeat its writes';
 const SWALLOWED_SUSPENSION_MESSAGE =
 	'a transactional handler caught Suspended and returned: rethrow that error instead';
+const ROLLED_BACK_MESSAGE =
+	"the handler's transaction was rolled back, because one of its statements had failed";
 const MAX_TX_ATTEMPTS = 4;
 const POOL_CHECK_INTERVAL_MS = 200;
 const TRANSIENT_SQLSTATES = ['40001', '40P01', '55P03']; // conflicts with other transactions
@@ -74,6 +76,12 @@ async function completeAndCommit(client: PoolClient, { id, token }: JobRun): Pro
 	}
 }
 
+// COMMIT in a failed transaction rolls back without raising an error, so check the command tag.
+async function commitOrThrow(client: PoolClient): Promise<void> {
+	const { command } = await client.query('COMMIT');
+	if (command === 'ROLLBACK') throw new Error(ROLLED_BACK_MESSAGE);
+}
+
 // Runs work(client) in a transaction on a pg pool, and ends it with commit(client).
 async function withPoolTransaction(
 	pool: Pool,
@@ -108,6 +116,7 @@ class JobTransaction implements JobWriter {
 	#abandoned = false;
 	#onRolledBack;
 	#revoke: (() => void) | null = null;
+	#lastTurn: Promise<unknown> = Promise.resolve();
 
 	// onRolledBack() is called if the handler's error is final before runHandler() can return.
 	constructor(
@@ -136,9 +145,18 @@ class JobTransaction implements JobWriter {
 		this.#results.onUpdateBuffered(run);
 	}
 
-	async call(operation: Operation): Promise<OperationResponse> {
-		await this.#lockJob(operation.run, { isLast: !STEP_ACTIONS.has(operation.action) });
-		return this.#guardedQuery(operation.run, ...buildStatement([operation]));
+	call(operation: Operation): Promise<OperationResponse> {
+		return this.#inTurn(async () => {
+			await this.#lockJob(operation.run, { isLast: !STEP_ACTIONS.has(operation.action) });
+			return this.#guardedQuery(operation.run, ...buildStatement([operation]));
+		});
+	}
+
+	// Runs send() once the earlier calls have finished, so that concurrent calls stay in order.
+	#inTurn<T>(send: () => Promise<T>): Promise<T> {
+		const turn = this.#lastTurn.then(send, send);
+		this.#lastTurn = turn;
+		return turn;
 	}
 
 	// Flushes buffered updates before a statement that locks the job. Until the job is first
@@ -156,8 +174,7 @@ class JobTransaction implements JobWriter {
 			await this.#guardedQuery(run, ...buildStatement([update]));
 		}
 		for (const update of takeLog(run)) {
-			// Omit seq: concurrent steps can write out of order, and only this transaction sends
-			// these lines.
+			// Omit seq, because only this transaction sends these lines.
 			await this.#guardedQuery(run, ...buildStatement([{ ...update, seq: null }]));
 		}
 	}
@@ -194,19 +211,24 @@ class JobTransaction implements JobWriter {
 		{ canDefer }: { canDefer: boolean },
 	): Promise<HandlerStatus> {
 		run.finishingInTx = false;
+		let hasReturned = false;
 		try {
 			const value = await handler(this.#db, this);
-			if (run.state === 'suspending') throw new Error(SWALLOWED_SUSPENSION_MESSAGE);
-			await this.#lockJob(run, { isLast: true });
+			hasReturned = true;
+			await this.#inTurn(() => this.#lockJob(run, { isLast: true }));
 			run.finishingInTx = true;
 			const result = encodeResult(run, value, this.#log);
 			// Only defer the completion if there is no result. completeAndCommit() can't bind
 			// parameters, and a result embedded in the SQL text would show up in logs and traces.
 			const isDeferred = canDefer && result === null;
 			const query = this.#guardedQuery.bind(this, run);
-			if (isDeferred) this.#checkOpen(run);
-			else await completeInTransaction(query, run, result, this.#log);
-			this.#open = false;
+			// This must be the last turn. A step that followed the completion would fail, and that
+			// would turn the COMMIT into a rollback.
+			await this.#inTurn(async () => {
+				if (isDeferred) this.#checkOpen(run);
+				else await completeInTransaction(query, run, result, this.#log);
+				this.#open = false;
+			});
 			return isDeferred ? 'deferred' : 'completed';
 		} catch (error) {
 			this.#open = false;
@@ -215,10 +237,11 @@ class JobTransaction implements JobWriter {
 			// Otherwise, the driver would send a stray ROLLBACK.
 			if (this.#abandoned) return new Promise(() => {});
 			if (await this.#hasEnded()) throw new Discard(TX_ENDED_MESSAGE);
-			if (run.state === 'suspending' && isRunEnded(error))
-				return run.outcome as 'suspended' | 'cancelled';
-			if (run.hasRunningSteps) await this.#outlastSteps(run, error);
-			throw error;
+			const isSuspension = run.state === 'suspending' && isRunEnded(error);
+			if (isSuspension && !hasReturned) return run.outcome as 'suspended' | 'cancelled';
+			const failure = isSuspension ? new Error(SWALLOWED_SUSPENSION_MESSAGE) : error;
+			if (run.hasRunningSteps) await this.#outlastSteps(run, failure);
+			throw failure;
 		}
 	}
 
@@ -271,7 +294,7 @@ export async function runInTransaction(
 				});
 		};
 		const commit = (client: PoolClient) =>
-			status === 'deferred' ? completeAndCommit(client, run) : client.query('COMMIT');
+			status === 'deferred' ? completeAndCommit(client, run) : commitOrThrow(client);
 		try {
 			const finished = isPool ? withPoolTransaction(tx as Pool, work, commit) : tx(work);
 			await Promise.race([finished, rolledBack]);
