@@ -47,7 +47,7 @@ check 'an invalid version is refused' refuses 'version must' prepare $RELEASE_UR
 grep -q '^[0-9]' src/sql/releases.txt || check 'the first release must be a candidate' \
 	refuses 'must be a candidate' prepare $RELEASE_URL a@example.org 1.0.0
 check 'an unprepared commit is not released' \
-	refuses 'not prepared' bash scripts/release/source.sh "$JOBQ_TMP/out" '' $RELEASE_URL
+	refuses 'not prepared' bash scripts/release/source.sh "$JOBQ_TMP/out" '' $MOVED
 echo >>README.md
 check 'uncommitted changes are refused, and kept' \
 	refuses 'commit your changes' prepare $RELEASE_URL a@example.org 1.90.0-rc1
