@@ -26,13 +26,23 @@ install_node()
 		cd "$cache" && npm ci --no-audit --no-fund && npm run prisma
 }
 
+# build_node DIRECTORY: compiles the library in a subdirectory of the cache.
+build_node()
+{
+	cp -r src package.json tsconfig.json "$1/" && npm run --prefix "$1" build
+}
+
 case $library in
 	node)
 		install_once "$cache" "$(node --version && cat package*.json test/schema.prisma)" \
 			install_node
 		tar -c --exclude=node_modules --exclude=./dist . | tar -x -C "$directory"
 		ln -s "$cache/node_modules" "$directory/"
-		npm run --silent --prefix "$directory" build
+		# Many suites need the same build, so keep one for each version of the sources.
+		cd "$directory"
+		sources=$(find src tsconfig.json -type f | sort | xargs sha256sum | sha256sum | cut -c 1-16)
+		install_once "$cache/build-$sources" "$sources" build_node "$cache/build-$sources"
+		cp -r "$cache/build-$sources/dist" .
 		program adapter node "$directory/test/adapter.js"
 		;;
 	python)

@@ -6,11 +6,12 @@
     run.py threads              Python with synchronous handlers, in one connection mode only
     run.py node+python          two-process scenarios, with A in Node.js and B in Python
     run.py node 'a lost*'       only the scenarios whose names match one of the patterns
-    run.py --chaos node         include the slow scenarios
+    run.py --chaos node         include the slow scenarios, and use both connection modes
 
-Scenarios run on a direct connection and through PgBouncer. Use --direct or --pooled to select one
-mode. --list prints the scenario names, and --jobs N sets how many run concurrently. You can pass
-the path to any adapter in place of a library name. The last line of output is `N passed, N failed`.
+Scenarios run through PgBouncer, and those that inject a fault also run on a direct connection. Use
+--direct, --pooled or both to choose the modes. --list prints the scenario names, and --jobs N sets
+how many run concurrently. You can pass the path to any adapter in place of a library name. The last
+line of output is `N passed, N failed`.
 """
 
 import argparse
@@ -120,15 +121,26 @@ class Runner:
             sys.stdout.flush()
 
 
-def plan(chosen, played, modes):
-    """Yields the Runner.run() arguments for each library, connection mode and scenario."""
+def modes_for(library, scenario, requested):
+    """Returns the connection modes in which a library runs a scenario."""
+    if library == "threads":  # threads change how handlers run, not how the worker connects
+        modes = requested[:1] or ["direct"]
+    elif requested:
+        modes = requested
+    elif scenario.injects_faults() or "pooled" not in scenario.modes:
+        modes = scenario.modes
+    else:  # while nothing breaks, a pooler only takes features away from a direct connection
+        modes = ["pooled"]
+    return [mode for mode in modes if mode in scenario.modes]
+
+
+def plan(chosen, played, requested):
+    """Yields the Runner.run() arguments for each library, scenario and connection mode."""
     for title, program in chosen:
-        # Threads change how handlers run, not how the worker connects.
-        for mode in modes[:1] if title == "threads" else modes:
-            for s in played:
-                if mode not in s.modes or len(program) > 1 and not s.has_two_programs():
-                    continue
-                yield "%s, %s" % (title, mode), s, program, mode
+        for scenario in played:
+            if len(program) == 1 or scenario.has_two_programs():
+                for mode in modes_for(title, scenario, requested):
+                    yield "%s, %s" % (title, mode), scenario, program, mode
 
 
 def main(directory):
@@ -167,8 +179,9 @@ def main(directory):
     if not chosen:
         parser.error("specify at least one library: " + ", ".join(LIBRARIES))
 
-    ways = ["direct", "pooled"]
-    modes = [mode for mode in ways if getattr(options, mode)] or ways
+    modes = [mode for mode in scenarios.MODES if getattr(options, mode)]
+    if options.chaos and not modes:
+        modes = scenarios.MODES
     if not all([starts(program) for _, programs in chosen for program in programs]):
         print("0 passed, 1 failed")
         return 1

@@ -2,17 +2,25 @@
 
 import re
 
+MODES = ("direct", "pooled")
+
 
 class Scenario:
     def __init__(self, name, line):
         self.name, self.line = name, line
         self.steps = []  # (line number, text) pairs
-        self.modes = ("direct", "pooled")
+        self.modes = MODES
         self.chaos = False  # a slow scenario, skipped by default
 
     def uses(self, *kinds):
         pattern = re.compile(r"(within \d+ |\w+ = )?(%s)\b" % "|".join(kinds))
         return any(pattern.match(text) for _, text in self.steps)
+
+    def injects_faults(self):
+        """Returns whether the scenario disturbs a server, a connection or a process."""
+        return self.uses(
+            "server", "pooler", "cut", "stall", "hold", "withhold", "lose", "signal", "supervise"
+        )
 
     def has_two_programs(self):
         return any(" B " in " %s " % text.split("=")[0] for _, text in self.steps)

@@ -5,6 +5,7 @@
 #	installcheck.sh regress|isolation|sql-long|pgtap|tap|tap-long [FILE...]
 #	installcheck.sh packager [MAKE ARGUMENT...]    test a build without debug points, on a server
 #	                                               with default settings
+#	installcheck.sh packager --short               only the regression tests of the quick set
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . scripts/lib/server.sh
@@ -75,7 +76,13 @@ case $suite in
 	regress | isolation | sql-long)
 		run=(installcheck DEBUG=1 TAP_TESTS= "REGRESS=$(names sql)" "ISOLATION=$(names spec)")
 		;;
-	packager) run=(installcheck PROVE_TESTS=test/t/000_smoke.pl "$@") ;;
+	packager)
+		if [ "${1:-}" = --short ]; then
+			mapfile -t files < <(quick sql/*.sql)
+			set -- "REGRESS=$(names sql)" ISOLATION=
+		fi
+		run=(installcheck PROVE_TESTS=test/t/000_smoke.pl "$@")
+		;;
 	pgtap)
 		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'requires pgTAP'; exit 77; }
 		run=(pgtap "${files[@]}")

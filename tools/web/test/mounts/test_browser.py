@@ -1,4 +1,4 @@
-"""Loads each mount in Chromium."""
+"""Loads the mounted dashboard in Chromium."""
 
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -25,6 +25,8 @@ def open_as(app, page, user):
     return page.driver.current_url
 
 
+# One mount for each kind of web server. The database driver makes no difference to the browser.
+@pytest.mark.mounts("express5", "fetch", "asgi-url", "django-wsgi", "go-pgx")
 def test_dashboard_works_in_a_browser_until_the_login_expires(app, page):
     url = open_as(app, page, WRITER)
     page.click("Pause")
