@@ -87,7 +87,7 @@ class Admin(Client):
                 self.execute("SELECT * FROM jobq.jobs WHERE job_id = %s", (jobs[0],))
         except Refused as e:
             self.rollback_if_open()
-            if e.state not in GONE and not (e.state == "57014" and "user request" in str(e)):
+            if e.state not in GONE and not e.cancelled:
                 self.journal.write("odd", s=e.state, e=str(e))
 
     def in_xact_or_not(self, function, arg):

@@ -1,5 +1,6 @@
 """Base class for producers, workers and admins: a connection and journaled jobq calls."""
 
+import contextlib
 import json
 import os
 import random
@@ -7,6 +8,7 @@ import socket
 import time
 
 import psycopg2
+from psycopg2.extensions import TRANSACTION_STATUS_IDLE
 
 from journal import Journal
 
@@ -24,6 +26,7 @@ class Refused(Exception):
     def __init__(self, state, message):
         super().__init__("%s: %s" % (state, message))
         self.state = state
+        self.cancelled = state == "57014" and "user request" in message  # as opposed to a timeout
 
 
 class Lost(Exception):
@@ -112,6 +115,11 @@ class Client:
                 or e.pgcode in ("57P01", "57P02", "57P03", "57P05", "08P01")
             ):
                 raise Lost() from e
+            # A cancel request can arrive just before COMMIT, PREPARE or ROLLBACK takes effect. That
+            # aborts the transaction without ending it.
+            if self.xact is None and self.conn.info.transaction_status != TRANSACTION_STATUS_IDLE:
+                with contextlib.suppress(Refused):
+                    self.execute("ROLLBACK")
             raise Refused(e.pgcode, str(e).strip().split("\n")[0]) from e
 
     # -- transactions ----------------------------------------------------
@@ -153,6 +161,8 @@ class Client:
         except Lost:
             self.journal.write("gone", x=n)
             raise
+        except Refused:
+            pass  # it was cancelled, and execute() has sent another
         finally:
             self.journal.write("end", x=n, f="r")
 

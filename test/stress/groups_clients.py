@@ -171,8 +171,7 @@ class GroupProducer(GroupClient, Producer):
         try:
             gid = self.prepare()
         except Refused as e:
-            self.execute("ROLLBACK")
-            if e.state != "0A000":
+            if e.state != "0A000" and not e.cancelled:
                 self.journal.write("odd", s=e.state, e=str(e))
             return
         self.journal.write(
@@ -557,7 +556,5 @@ class GroupAdmin(Admin):
                     self.execute("SELECT * FROM jobq.explain_job(%s)", (jobs[0],))
         except Refused as e:
             self.rollback_if_open()
-            if e.state not in ("42704", "55000") and not (
-                e.state == "57014" and "user request" in str(e)
-            ):
+            if e.state not in ("42704", "55000") and not e.cancelled:
                 self.journal.write("odd", s=e.state, e=str(e))

@@ -113,7 +113,7 @@ class Worker(Client):
         try:
             gid = self.prepare()
         except Refused:
-            return self.execute("ROLLBACK")
+            return None
         self.journal.write("wrong", e="PREPARE TRANSACTION was accepted after a dequeue: " + gid)
 
     def in_one(self):
