@@ -80,6 +80,8 @@ class FaultOracle(GroupOracle):
                 and x.key not in self.state.markers
             ):
                 lost.add(x)
+            elif x.fate == "r" and any(fork["lo"] < c.t1 < INF for c in x.calls):
+                lost.add(x)  # it left nothing behind, and may have seen commits that were lost
             elif x.fate == "c" and not x.marker:
                 x.fate = "u"
                 doubtful += x.calls

@@ -65,6 +65,18 @@ class FaultFake(GroupFake):
         self.state.markers.discard("p6.%d" % x)
         self.act("complete", job, self.take(job), True)
 
+    def claim_after_lost_completion(self, first, token, second, fate):
+        """Completes `first` in a transaction that a failover loses, and then claims `second` in one
+        that has the given fate.
+        """
+        x = self.begin("w6")
+        self.act("complete", first, token, True, client="w6", x=x)
+        self.end("w6", x, "c")
+        self.state.markers.discard("w6.%d" % x)
+        x = self.begin("w6")
+        self.take(second, client="w6", x=x)
+        self.end("w6", x, fate, "commit" if fate == "c" else "rollback")
+
     def fail_over(self, branch, last=lambda: None):
         """Records a failover that loses the effects of branch(), and possibly those of last()."""
         self.now += 1
@@ -196,6 +208,12 @@ def good(f):
             f.call("w7", "dequeue", dict(q="hold", n=1, l=2.0, w=1, b=1), answer=False)
         ),
     )
+    f.done(a, t)
+    f.done(b, f.take(b))
+    # Right at the cutoff, a claim that rolls back sees a completion that is later lost.
+    a, b = f.put(2)
+    t = f.take(a)
+    f.fail_over(lambda: None, lambda: f.claim_after_lost_completion(a, t, b, "r"))
     f.done(a, t)
     f.done(b, f.take(b))
     # Only the next attempt number reveals that a dequeue and fail() reached the standby.
@@ -339,6 +357,16 @@ def marker_from_after_the_cut_is_there(f):
 def job_id_is_given_twice_after_a_failover(f):
     f.fail_over(f.add)
     f.kept(f.ids, 1)
+
+
+@case("place", "two_leases")
+def claim_survives_the_completion_that_allowed_it(f):
+    a, b = f.put(2)
+    t = f.take(a)
+    f.fail_over(lambda: None, lambda: f.claim_after_lost_completion(a, t, b, "c"))
+    f.done(b, f.tokens, client="w6")
+    f.now += 3
+    f.done(a, f.take(a, attempt=2), 2)
 
 
 @case("token_twice")

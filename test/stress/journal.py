@@ -213,11 +213,10 @@ class Journals:
                 continue
             there = x.key in markers
             if x.fate in "up":
+                if x.fate == "u" and not there:
+                    # The session may have died before a stalled client sent COMMIT or PREPARE.
+                    x.fin = x.last_sent
                 x.fate = "c" if there else "r"
-                if x.how == "commit" and not there:
-                    x.fin = (
-                        x.last_sent
-                    )  # the session had already died when the stalled client sent COMMIT
             elif there and x.fate == "r":
                 yield x, "rolled back, but its marker row exists"
             elif not there and x.fate == "c":

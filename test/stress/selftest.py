@@ -988,6 +988,27 @@ def taken_while_the_first_taker_is_open(f):
     f.complete(z, t, client="w2")
 
 
+@case("two_holders")
+def claimed_again_before_a_rejected_prepare(f):
+    z = f.enqueue("z")
+    x = f.begin("w")
+    f.take(z, x=x)
+    t = f.take(z, client="w2")
+    f.end("w", x, "r", "prepare")
+    f.complete(z, t, client="w2")
+
+
+@case()
+def claimed_again_after_a_crash_that_is_noticed_at_prepare(f):
+    z = f.enqueue("z")
+    x = f.begin("w")
+    f.take(z, x=x)
+    f.crash()
+    t = f.take(z, client="w2")
+    f.end("w", x, "u", "prepare")
+    f.complete(z, t, client="w2")
+
+
 @case("two_holders", "token_twice", "attempts")
 def twice_in_one_answer(f):
     z = f.enqueue("z")
