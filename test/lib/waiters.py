@@ -1,11 +1,13 @@
-"""Sessions that wait for jobs of overlapping lists of queues: waiters.py NUMBER. Called by test/t/016_many_waiters.pl.
+"""Starts sessions that wait on overlapping queue lists, for test/t/016_many_waiters.pl.
 
-Prints how much processor time the server uses while nothing happens. Then enqueues jobs one after the other, and fails if one of them
-is not completed soon: a session waits for each queue.
+    waiters.py NUMBER
+
+Prints how often the sessions wake up while the queues are empty. Then enqueues jobs one at a time,
+and fails unless all of them complete. Every queue has a session waiting for it.
 """
 
-import os
 import random
+import re
 import select
 import sys
 import time
@@ -66,12 +68,12 @@ class WaitingSession:
         return 0
 
 
-def processor_time(pids):
+def wake_ups(pids):
     total = 0
     for pid in pids:
-        with open("/proc/%d/stat" % pid) as f:
-            total += sum(map(int, f.read().rsplit(") ", 1)[1].split()[11:13]))
-    return total / os.sysconf("SC_CLK_TCK")
+        with open("/proc/%d/status" % pid) as f:
+            total += int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", f.read(), re.M)[1])
+    return total
 
 
 def main():
@@ -105,9 +107,9 @@ def main():
         "SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
     )
     pids = [row[0] for row in cur.fetchall()]
-    before = processor_time(pids)
+    before = wake_ups(pids)
     time.sleep(IDLE)
-    print("idle: %.2f" % (processor_time(pids) - before))
+    print("idle: %d" % (wake_ups(pids) - before))
 
     enqueued = completed = 0
     limit = time.monotonic() + 150
