@@ -62,7 +62,9 @@ sub finished
 	eval { $self->{psql}->pump_nb; 1 } or $self->{gone} = 1;
 	$self->{gone} = 1 unless $self->{gone} || $self->{psql}->pumpable;
 	return 1 if $self->{gone};
-	return $self->{out} =~ /^done-$self->{sent}$/m && $self->{err} =~ /^done-$self->{sent}$/m;
+	# Wait for the newline too, which psql writes to stderr separately.
+	my $marker = qr/^done-$self->{sent}\n/m;
+	return $self->{out} =~ $marker && $self->{err} =~ $marker;
 }
 
 # Waits for all statements to finish, and returns their output, or undef if psql has exited. Dies on
