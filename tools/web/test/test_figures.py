@@ -21,8 +21,7 @@ class SimulatedNight:
         web.queue("main", ", max_attempts => 1, lease => '1 day'" + settings)
 
     def at(self, minute):
-        time = self.midnight + timedelta(minutes=minute)
-        self.web.sql("SELECT jobq.test_clock(%s - clock_timestamp())", time)
+        self.web.set_clock(self.midnight + timedelta(minutes=minute))
 
     def run(self, minute, name, jobs=1, seconds=1, error=None, size=1):
         sql = self.web.sql

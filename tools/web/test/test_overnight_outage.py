@@ -42,7 +42,7 @@ class SimulatedNight:
         return self.midnight + timedelta(hours=hours, minutes=minutes)
 
     def set_clock(self, time):
-        self.web.sql("SELECT jobq.test_clock(%s - clock_timestamp())", time + timedelta(seconds=1))
+        self.web.set_clock(time + timedelta(seconds=1))
 
     def report_workers(self, now):
         """Sends each worker's heartbeat, and returns their names."""

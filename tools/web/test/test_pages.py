@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 import threading
 import urllib.parse
+from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -108,8 +109,11 @@ def test_charts_show_recent_backlog_and_wait_times(web, open_page):
     """Half of the 1,000 jobs just completed, so the rest should drain in one to two minutes."""
     web.set_for_database("jobq.test", "on")
     web.queue("mail")
+    # The figures depend on how much of the current minute has passed, so start on the minute.
+    [(start,)] = web.sql("SELECT date_trunc('minute', now()) + '2 min'")
+    web.set_clock(start)
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 1000)")
-    web.sql("SELECT jobq.test_clock('10 min')")
+    web.set_clock(start + timedelta(minutes=10))
     web.sql("SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('mail', 500)")
     page = open_page()
     row = page.get("row", "Pause")  # matching on "mail" would also find its backlog problem
@@ -118,7 +122,7 @@ def test_charts_show_recent_backlog_and_wait_times(web, open_page):
     chart = page.get("img", "Backlog. mail: last 500, highest 1,000")
     page.hover(chart)
     until(lambda: "1,000" in chart.text, "the chart does not show the value under the pointer")
-    web.sql("SELECT jobq.test_clock('3 hours')")
+    web.set_clock(start + timedelta(hours=3))
     page.click("mail", row)
     page.get("img", "Wait time. p50: none")
     page.click("48 hours")

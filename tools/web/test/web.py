@@ -91,6 +91,10 @@ class DashboardServer:
         cursor = self.connection.execute(statement, values or None)
         return cursor.fetchall() if cursor.description else None
 
+    def set_clock(self, time):
+        """Moves jobq's clock to a future time, from which it keeps running. Requires jobq.test."""
+        self.sql("SELECT jobq.test_clock(%s - clock_timestamp())", time)
+
     def queue(self, name, settings="", manage="ops", enqueue="app"):
         self.sql(f"SELECT jobq.create_queue(%s {settings})", name)
         if manage:
