@@ -46,7 +46,10 @@ BEGIN;
 SELECT jobq.enqueue('kept') AS rolled_back \gset
 ROLLBACK;
 INSERT INTO forgotten VALUES ('rolled back', :rolled_back);
-CALL later('3 days', 'SELECT NOT EXISTS (SELECT FROM jobq.jobs)');
+-- If the clock advances between the job's expiry and the scheduler's commit, the commit counts as
+-- late, and the outcome is retained for another hour.
+CALL later('3 days',
+	'SELECT NOT EXISTS (SELECT FROM jobq.jobs) AND NOT EXISTS (SELECT FROM jobq_internal.outcome)');
 SELECT how, left(outcome(format($$SELECT jobq.enqueue('next', after => '{%s}', after_dead => 'cancel')$$, id)), 5)
 	FROM forgotten;
 SELECT outcome(format($$SELECT jobq.enqueue('next', after => '{%s}')$$, :rolled_back));

@@ -325,7 +325,7 @@ subtest 'a wait with an ID times out before statement_timeout' => sub {
 	for my $wait (
 		q{CALL jobq._wait('{unhurried}', '1 hour', NULL, 1, NULL)},
 		q{SELECT jobq._dequeue_any('{unhurried}', 1, NULL, 'w', '1 hour', NULL, NULL, NULL, NULL,
-			NULL, 1)})
+			NULL, 2)})
 	{
 		is(sql("SET statement_timeout = '3 s'; $wait"), '', 'the call returns no job');
 	}
@@ -366,14 +366,14 @@ subtest '_interrupt_wait() ends a wait by its ID' => sub {
 	}
 	sql(q{SELECT jobq.undrain_worker('drained')});
 
-	# A waiter that leaves must hand the shared timer to another.
+	# A waiter that leaves must hand the shared timer to another. Wait IDs must never be reused.
 	sql(q{SELECT jobq.enqueue('q', '40') \gset
 		SELECT jobq.release(job_id, token), jobq.cool_down('q', '2 s') FROM jobq.dequeue('q')});
-	$other->send(sprintf $waits{'a claim'}, 1);
+	$other->send(sprintf $waits{'a claim'}, 3);
 	poll_until('the first waiter sleeps',
 		q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $other->pid);
 	wait_with($dequeue);
-	sql('SELECT jobq._interrupt_wait(1)');
+	sql('SELECT jobq._interrupt_wait(3)');
 	is($other->result, '', 'the first waiter is interrupted');
 	answers('40 in attempt 1', 'the second waiter gets the job after the cool-down');
 };

@@ -620,6 +620,11 @@ subtest 'two consecutive failovers to lagging standbys' => sub {
 		isnt($unseen, '', "round $round: the primary ran unreplicated jobs ($unseen)");
 		is(sql("SELECT worker FROM jobq.groups WHERE group_key = '$held_key'"),
 			'holder', "round $round: a group lease survives the failover");
+		# Saving the token generation invalidates the cached settings, and a group that is being
+		# claimed at that moment would lose its turn.
+		becomes(
+			"SELECT token_floor > $highest_token FROM jobq_internal.origin",
+			"round $round: the scheduler saves the new token generation");
 		my $again = work("round $round: new primary", 7);
 		is($again, $unseen, "round $round: the unreplicated jobs run again in order");
 		is(sql("SELECT jobq.complete($held, $held_token)"),

@@ -72,6 +72,9 @@ for my $case (
 			qr/^-- SELECT .*\($pid\)/,
 			'the suggested fix is commented out while the lease is valid');
 		advance_clock('2 hours');
+		poll_until(
+			'the scheduler reclaims the jobs that are not locked',
+			"SELECT count(*) = $locked FROM jobq.jobs WHERE queue = '$queue' AND state = 'active'");
 		is(problem('kind, jobs, job_id'),
 			"locked_jobs|$locked|$id", 'only locked_jobs is reported after the lease expires');
 		like($_, qr/PID $pid\b/, 'the message names the session')

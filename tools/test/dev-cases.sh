@@ -45,7 +45,11 @@ comes_back()
 interrupted_first_start()
 {
 	setsid tools/jobq-dev start "${where[@]}" &
-	becomes test -e "$dir/data/PG_VERSION" && kill -KILL -- -$! && test -e "$dir/unfinished"
+	# This includes a build, which can take longer than "becomes" waits.
+	until [ -e "$dir/data/PG_VERSION" ]; do
+		kill -0 $! && sleep 0.05 || return 1
+	done
+	kill -KILL -- -$! && test -e "$dir/unfinished"
 }
 
 two_starts_at_once()
