@@ -14,6 +14,7 @@ import psycopg2
 # Three steps bring us just short of XID wraparound, so the workload itself crosses the boundary.
 AGE_STEP = (1 << 32) // 3 - 50
 XIDS_PER_FILE = 1 << 20  # XIDs per pg_xact segment
+MAX_WAIT = 120  # seconds to wait for a condition
 ASIDE = "-c port=5434 -c jobq.enabled=off"  # hide the server from clients and run no jobs
 
 # Each iteration creates a two-member MultiXact. A pg_multixact/offsets segment holds 65,536.
@@ -61,7 +62,7 @@ def is_logged(run, text):
 
 def becomes(run, sql):
     """Waits until a query returns a row."""
-    limit = time.monotonic() + 120
+    limit = time.monotonic() + MAX_WAIT
     while not run.sql(sql):
         if time.monotonic() > limit:
             raise Wrong("no row came from " + sql)
@@ -72,7 +73,8 @@ def freeze(run, directory, files):
     """Repeats VACUUM FREEZE until these files are removed, which open transactions can delay."""
     path = os.path.join(run.servers.data(run.servers.primary), directory)
     run.sql("ALTER DATABASE template0 ALLOW_CONNECTIONS true")
-    for _ in range(20):
+    limit = time.monotonic() + MAX_WAIT
+    while time.monotonic() < limit:
         tool(run, "vacuumdb", "--all", "--freeze")
         if not set(files) & set(os.listdir(path)):
             return
