@@ -43,11 +43,12 @@ hidden byte OUTCOME, DEADLINE, SEEN, TWICE;
 #else
 #define fits(i) (i <= n && !read[i] && (w == 1 || !late[i]))
 #endif
-#define ANSWER (answer[w] != OPEN -> answer[w] : (fits(1) -> 1 : (fits(2) -> 2 : (w == 0 && past -> TIMEOUT : OPEN))))
+#define ANSWER (answer[w] != OPEN -> answer[w] : (fits(1) -> 1 : (fits(2) -> 2 : (w == 0 && over -> TIMEOUT : OPEN))))
 
 proctype Worker(byte me)
 {
 	byte mine, seen, w;
+	bit over;	/* had the deadline passed before this call took its locks? */
 
 begin:
 	atomic {
@@ -57,6 +58,7 @@ begin:
 		fi
 	};
 next:
+	over = past;
 	seen = ANSWER;
 	seen != TIMEOUT || key == 0;
 	atomic {

@@ -130,7 +130,7 @@ suspend:
 	seen = row;
 	if
 	:: atomic { seen >= SIGNAL -> decide(seen); unlock(me) }
-	:: atomic { seen == WAITS && (over || (past && key == me)) -> row = TIMEOUT; decide(TIMEOUT); unlock(me) }
+	:: atomic { seen == WAITS && over -> row = TIMEOUT; decide(TIMEOUT); unlock(me) }
 	:: atomic { seen < SIGNAL && !over ->
 			assert(FENCED || (place == LEASED && lease == mine));
 			row = WAITS; place = DELAYED; unlock(me) };

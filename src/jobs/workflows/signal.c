@@ -289,7 +289,7 @@ try_resolve_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
 		received_at = DatumGetTimestampTz(slot_value(scan.slot, Anum_step_at));
 		consume_signal(step, scan.slot, wait);
 	}
-	else if (wait->deadline <= clock_now())
+	else if (wait->deadline <= wait->checked_at)
 		wait->outcome = SIGNAL_TIMED_OUT;
 	store_scan_end(&scan);
 	return Max(received_at, wait->started_at);
@@ -316,7 +316,7 @@ build_wait_row(StoreTable *step, const SignalWait *wait, int64 token, TimestampT
 /*
  * Start waiting for a signal, or replay a wait from an earlier run, and set the outcome and result
  * in *wait. "token" identifies the current run. If the wait already exists, its stored timestamps
- * override the caller's. The caller must have locked the job.
+ * override the caller's. The caller must have called signal_peek_outcome() and locked the job.
  *
  * has_inbox says whether the caller has locked the job's inbox row. If it hasn't, a later signal
  * will not wake the job. Raises JQ001 if the job has finished, or JQ003 if it has too many waits.
@@ -356,6 +356,9 @@ signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inb
 /*
  * Return the outcome that signal_register_wait() would produce now, without taking any locks. If
  * the wait already exists, it is loaded into *wait.
+ *
+ * We save the current time in wait->checked_at, and signal_register_wait() compares the deadline
+ * with that. The caller chooses its locks by our result, so a timeout must not come as a surprise.
  */
 SignalOutcome
 signal_peek_outcome(SignalWait *wait)
@@ -365,6 +368,7 @@ signal_peek_outcome(SignalWait *wait)
 	SignalOutcome outcome;
 	StoreScan scan;
 
+	wait->checked_at = clock_now();
 	(void) read_wait(step, snapshot, wait);
 	outcome = wait->outcome;
 	if (outcome == SIGNAL_WAITING)
@@ -372,7 +376,7 @@ signal_peek_outcome(SignalWait *wait)
 		store_step_scan(&scan, step, snapshot, wait->job_id, STEP_KIND_SIGNAL);
 		if (find_unread_signal(&scan, wait))
 			outcome = SIGNAL_RECEIVED;
-		else if (wait->deadline <= clock_now())
+		else if (wait->deadline <= wait->checked_at)
 			outcome = SIGNAL_TIMED_OUT;
 		store_scan_end(&scan);
 	}

@@ -25,7 +25,8 @@ typedef struct SignalWait
 	int nsignal_names;
 	bool any_of; /* include the signal's name in the result? */
 	TimestampTz started_at;
-	TimestampTz deadline; /* when the wait times out */
+	TimestampTz deadline;   /* when the wait times out */
+	TimestampTz checked_at; /* see signal_peek_outcome() */
 	SignalOutcome outcome;
 	Jsonb *result; /* NULL if there is none */
 } SignalWait;

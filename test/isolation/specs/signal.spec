@@ -11,16 +11,18 @@ setup
 }
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
 setup { SELECT take(); }
-teardown { CALL clean_up(); DROP FUNCTION id(), suspended; }
+teardown { SELECT jobq.test_clock('0'); CALL clean_up(); DROP FUNCTION id(), suspended; }
 
 session worker
 step begin     { BEGIN; }
 step suspend   { SELECT suspended(); }
+step timed     { SELECT suspended('1 min'); }
 step complete  { SELECT jobq.complete(job_id, token) FROM taken ORDER BY n DESC LIMIT 1; }
 step fail      { SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM taken ORDER BY n DESC LIMIT 1; }
 step commit    { COMMIT; }
 step rollback  { ROLLBACK; }
 step take      { SELECT take(); }
+step await_job { SELECT take(wait => '1 min'); }
 step state
 {
 	SELECT state, attempt, (SELECT count(*) FROM jobq_internal.step s WHERE s.job_id = id()) AS rows
@@ -43,6 +45,8 @@ step next_wait { SELECT s.* FROM taken h, jobq.suspend(h.job_id, h.token, 'next'
 step run_now   { SELECT run_now(ARRAY[id()]); }
 step demote    { SELECT jobq.alter_job(id(), priority => 2000); }
 step cancel    { SELECT jobq.cancel(id()); }
+step assert    { SELECT jobq.assert_lease(job_id, token) FROM taken; }
+step later     { SELECT jobq.test_clock('2 min') > now() AS later; }
 step ocommit   { COMMIT; }
 step orollback { ROLLBACK; }
 
@@ -90,3 +94,7 @@ permutation suspend sbegin signal cancel srollback state verify
 # A transaction can signal and cancel a job in either order without deadlocking with suspend().
 permutation sbegin scancel suspend signal scommit verify
 permutation sbegin signal suspend scancel scommit verify
+
+# A deadline that passes while suspend() is locking the job only counts in the next run. Otherwise,
+# the handler would carry on with locks that block signal() and cancel().
+permutation obegin assert begin timed later ocommit commit await_job begin timed signal scancel commit verify
