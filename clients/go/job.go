@@ -59,6 +59,7 @@ type Job struct {
 	lockedByTx     bool        // that transaction has locked the job, so updates would block
 	finishingInTx  bool        // it is finishing the job, so progress writes would block
 
+	countsTowardLimit bool // the job is included in the MaxJobs count
 	crashUsesAttempt  bool // a crash would count as a failed attempt
 	isChild           bool // a parent job will read the result
 	hasFinishedWaits  bool // an earlier run has finished a wait

@@ -11,7 +11,8 @@ import (
 func UntilEmpty() WorkerOption { return func(s *workerConfig) { s.untilEmpty = true } }
 
 // MaxJobs stops the worker after it has claimed and finished this many jobs. The default is no
-// limit. Jobs released or snoozed during [Worker.Pause] do not count.
+// limit. Jobs do not count if they are released without starting, or are released or snoozed during
+// [Worker.Pause].
 func MaxJobs(n int) WorkerOption { return func(s *workerConfig) { s.maxJobs = n } }
 
 // MaxMemory stops the worker once the process uses more than this many bytes. Running jobs finish
@@ -30,8 +31,20 @@ type workerLimits struct {
 	reason  string // which limit was reached
 }
 
-// addJobs adjusts the number of jobs that count against MaxJobs.
-func (l *workerLimits) addJobs(n int) { l.claimedJobs += n }
+// countJob counts a claimed job toward MaxJobs. The caller must hold mu.
+func (l *workerLimits) countJob(job *Job) {
+	job.countsTowardLimit = true
+	l.claimedJobs++
+}
+
+// discountJob undoes countJob for a job that was released. Otherwise, a worker could keep reaching
+// its limit without running a single job. The caller must hold mu.
+func (l *workerLimits) discountJob(job *Job) {
+	if job.countsTowardLimit {
+		job.countsTowardLimit = false
+		l.claimedJobs--
+	}
+}
 
 // remaining returns how many more jobs MaxJobs allows.
 func (l *workerLimits) remaining() int { return l.maxJobs - l.claimedJobs }

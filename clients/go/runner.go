@@ -48,7 +48,9 @@ func (r *jobRunner) accept(jobs []*Job) {
 		size := len(job.payload) + len(job.headers) + len(job.steps)
 		job.slots.meanJobSize = max(size, job.slots.meanJobSize+(size-job.slots.meanJobSize)/16)
 		job.slots.crashUsesAttempt = job.crashUsesAttempt
-		r.countTowardLimit(job, 1)
+		if r.handlers.forJob(job) != nil {
+			r.limits.countJob(job)
+		}
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
 			jobs[i-1].nextInGroup, job.hasPredecessor = job, true
 			continue
@@ -68,22 +70,6 @@ func (r *jobRunner) accept(jobs []*Job) {
 	}
 	for i := 0; i < len(r.slots.queues) && len(r.bulkHandlers) > 0; i++ {
 		r.slots.queues[i].fillChunks()
-	}
-}
-
-// countTowardLimit adds n to the MaxJobs count, unless the job has no handler. The caller must hold
-// mu.
-func (r *jobRunner) countTowardLimit(job *Job, n int) {
-	if r.handlers.forJob(job) != nil {
-		r.limits.addJobs(n)
-	}
-}
-
-// discountJobs takes a job and the rest of its group lease off the MaxJobs count. The caller must
-// hold mu.
-func (r *jobRunner) discountJobs(job *Job) {
-	for ; job != nil; job = job.nextInGroup {
-		r.countTowardLimit(job, -1)
 	}
 }
 
@@ -207,8 +193,8 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 	}
 	job.running = false
 	job.cancel()
-	if op.action == actionRelease && r.state.pauseReason != "" {
-		r.discountJobs(job)
+	if op.action == actionRelease && (!job.started || r.state.pauseReason != "") {
+		r.limits.discountJob(job)
 	}
 	if op.action == actionNone {
 		r.leases.remove(job)
@@ -224,9 +210,6 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 		// In a chunk, the next job has already run, so its outcome must be recorded regardless.
 		if mayContinue && r.canKeepSlot(job.slots) && next.canContinueGroup() || next.started {
 			return next
-		}
-		if r.state.pauseReason != "" {
-			r.discountJobs(next)
 		}
 	}
 	r.releaseRest(next)
@@ -286,10 +269,12 @@ func (r *jobRunner) prepareOutcome(job *Job, result []byte, err error) {
 func (r *jobRunner) releaseRest(first *Job) {
 	first.end(RunReleased)
 	first.cancel()
+	r.limits.discountJob(first)
 	first.outcomeOp.job, first.outcomeOp.action = first, actionRelease
 	r.results.add(&first.outcomeOp)
 	for job := first.nextInGroup; job != nil; job = job.nextInGroup {
 		job.cancel() // stop the context's timer
+		r.limits.discountJob(job)
 		r.leases.remove(job)
 	}
 }
@@ -317,7 +302,7 @@ func (r *jobRunner) releaseWithoutTransaction(job *Job, reason string) bool {
 	job.abort(AbortStop) // don't start the handler if a connection becomes free later
 	job.sendUpdates(true)
 	job.end(RunReleased)
-	r.discountJobs(job)
+	r.limits.discountJob(job)
 	r.results.add(&operation{job: job, action: actionRelease, text: joinTruncated(text)})
 	if job.nextInGroup != nil {
 		r.releaseRest(job.nextInGroup)

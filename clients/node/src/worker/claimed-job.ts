@@ -38,6 +38,7 @@ export class JobRun extends Lifecycle {
 	startedAt = 0;
 	nextInGroup: JobRun | null = null; // the next job in the same group lease
 	hasPredecessor = false; // true if an earlier job shares its group lease
+	countsTowardLimit = false; // included in the maxJobs count
 	draining = false;
 	blockedOnPool = false; // released while waiting for its pool, but still occupying a slot
 	// The handler's transaction has locked the job, so writes on the worker's connection would

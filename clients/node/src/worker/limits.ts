@@ -1,6 +1,7 @@
 // Stops a worker when its queues are empty, or it reaches its job or memory limit.
 
 import type { WorkerLog } from '../client/logger';
+import type { JobRun } from './claimed-job';
 import type { WorkerOptions } from './worker-options';
 
 export class WorkerLimits {
@@ -30,20 +31,29 @@ export class WorkerLimits {
 		return this.#maxJobs - this.claimedJobs;
 	}
 
-	canClaim() {
+	// isIdle says that the worker holds no jobs, so none can be discounted any more.
+	canClaim(isIdle: boolean) {
 		// Run at least one job even if we start out over the memory limit, so that the queue makes
 		// progress.
 		const checksMemory = this.#maxMemory < Infinity && this.claimedJobs > 0;
-		if (this.jobsLeft <= 0) this.markReached(`reached the limit of ${this.claimedJobs} jobs`);
-		else if (checksMemory && process.memoryUsage.rss() > this.#maxMemory) {
+		if (this.jobsLeft <= 0 && isIdle) {
+			this.markReached(`reached the limit of ${this.claimedJobs} jobs`);
+		} else if (checksMemory && process.memoryUsage.rss() > this.#maxMemory) {
 			this.markReached(`memory usage exceeds the limit of ${this.#maxMemory} bytes`);
 		}
-		return this.stopReason === null;
+		return this.stopReason === null && this.jobsLeft > 0;
+	}
+
+	countJob(run: JobRun): void {
+		run.countsTowardLimit = true;
+		this.claimedJobs++;
 	}
 
 	// Stops counting a job that was claimed but never ran. Otherwise, a worker could keep reaching
 	// its limit without running a single job.
-	discountJob() {
+	discountJob(run: JobRun): void {
+		if (!run.countsTowardLimit) return;
+		run.countsTowardLimit = false;
 		this.claimedJobs--;
 		this.stopReason = null;
 	}

@@ -236,6 +236,7 @@ export class JobRunner {
 			throw new Error('the job was aborted before its handler started');
 		if (run.timeLeft() > 0) return;
 		this.#log.job('warn', run, 'was not started because its lease or timeout expired');
+		this.claimer.discountJobs(run);
 		throw new Snooze('0');
 	}
 
@@ -282,7 +283,6 @@ export class JobRunner {
 		this.#log.job('warn', run, `was released because it ${text}`);
 		run.slots.recordPoolError(reason);
 		run.abort('stop'); // don't start the handler if a connection becomes free later
-		this.claimer.discountJobs(run);
 		this.#release(run, '0', joinTruncated([text]));
 	}
 
@@ -503,6 +503,7 @@ export class JobRunner {
 	// job failed, the server has already released them, and this call is harmless.
 	#release(run: JobRun, delay = '0', reason: string | null = null): void {
 		run.end('released');
+		this.claimer.discountJobs(run);
 		this.results.release(run, delay, reason);
 		for (let successor = run.nextInGroup; successor; successor = successor.nextInGroup)
 			this.claimer.claimed.delete(successor);

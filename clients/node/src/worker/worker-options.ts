@@ -15,7 +15,10 @@ export interface WorkerOptions {
 	queues: Record<string, number>;
 	/** Stops the worker once no job is ready and its running jobs have finished. Off by default. */
 	untilEmpty?: boolean;
-	/** Stops the worker after it has claimed and finished this many jobs. Defaults to no limit. */
+	/**
+	 * Stops the worker after it has claimed and finished this many jobs. Jobs that are released
+	 * without starting do not count. Defaults to no limit.
+	 */
 	maxJobs?: number;
 	/**
 	 * Stops the worker once the process uses more than this many bytes. Running jobs finish first.

@@ -30,6 +30,7 @@ class NoHandler(Exception):
 Outcome = Complete | Fail | Release
 # If we have no handler for a job, we release it, since a newer worker may be able to run it.
 RELEASE_UNHANDLED = Release(unhandled=True)
+NOT_STARTED = Release()  # the handler was never called
 LEASE_NOT_RENEWED = Release(reason="its lease could not be renewed in time")
 NO_FREE_CONNECTION = "the pool had no free connection within half of the job's timeout"
 COMPLETED = Complete(None)

@@ -168,6 +168,7 @@ class JobRun(Lifecycle):
         "blocked_job_id",
         "call_in_tx",
         "chunk",
+        "counts_toward_limit",
         "deadline",
         "definition",
         "enqueued_at",
@@ -257,6 +258,7 @@ class JobRun(Lifecycle):
         self.started_at = 0.0  # 0 until the handler starts
         self.task: asyncio.Task[None] | None = None
         self.report: Outcome | None = None  # what to send to the server; None while running
+        self.counts_toward_limit = False  # included in the max_jobs count
         self.outcome_rejected = False  # the server rejected the outcome or its result
         self.prefetched_lookup: JobLookup | None = None
         self.has_predecessor = False  # an earlier job shares this group lease

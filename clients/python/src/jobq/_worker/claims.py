@@ -240,9 +240,9 @@ class Claimer(threading.Thread):
             time.sleep(0.01)
             return
         has_jobs = bool(self._slots.claimed)  # read first, as jobs are discounted before they leave
-        if discounted := self._slots.take_discounted_jobs():
-            self._limits.discount_jobs(discounted)
-        if not self._limits.can_claim():
+        while self._slots.released:
+            self._limits.discount_job(self._slots.released.popleft())
+        if not self._limits.can_claim(is_idle=not has_jobs):
             if not has_jobs and not self._slots.stopping:
                 self._stop_worker(None)
             time.sleep(0.01)
@@ -464,7 +464,7 @@ class Claimer(threading.Thread):
     def _check_idle_wait(self, wait: Wait) -> bool:
         """Runs the checks that an idle wait would delay. Returns whether to abandon the wait."""
         self._check_stuck(time.monotonic())
-        if self._slots.stopping or not self._limits.can_claim():
+        if self._slots.stopping or not self._limits.can_claim(is_idle=False):
             wait.interrupt()
         # With session liveness, closing the connection would release the running jobs' groups.
         return self._slots.stopping and wait.is_interrupt_overdue() and not self._slots.claimed
@@ -552,7 +552,7 @@ class Claimer(threading.Thread):
                 run.report = self._release_unhandled(run)
             else:
                 run.definition = definition
-                self._limits.claimed_jobs += 1
+                self._limits.count_job(run)
             if group_key is not None:
                 run.group_key = group_key
                 if previous := last_by_token.get(run.token):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import logging
 import sys
 
+from .._job.run import JobRun
+
 log = logging.getLogger("jobq")
 
 
@@ -33,21 +35,28 @@ class WorkerLimits:
         self._max_memory = max_memory
         self._stop_reason_logged = False
 
-    def can_claim(self) -> bool:
-        if self.claimed_jobs >= self.max_jobs:
+    def can_claim(self, is_idle: bool) -> bool:
+        """`is_idle` says that the worker holds no jobs, so none can be discounted any more."""
+        if self.claimed_jobs >= self.max_jobs and is_idle:
             self.mark_reached(f"reached the limit of {self.claimed_jobs} jobs")
         # Always run at least one job, so that a worker that starts over the limit makes progress.
         elif self._max_memory and self.claimed_jobs and resident_bytes() > self._max_memory:
             self.mark_reached(f"memory usage exceeds the limit of {self._max_memory} bytes")
-        return self.stop_reason is None
+        return self.stop_reason is None and self.claimed_jobs < self.max_jobs
 
-    def discount_jobs(self, count: int) -> None:
-        """Stops counting jobs that were claimed but never ran.
+    def count_job(self, run: JobRun) -> None:
+        run.counts_toward_limit = True
+        self.claimed_jobs += 1
+
+    def discount_job(self, run: JobRun) -> None:
+        """Stops counting a job that was claimed but never ran.
 
         Otherwise, a worker could keep reaching its limit without running a single job.
         """
-        self.claimed_jobs -= count
-        self.stop_reason = None
+        if run.counts_toward_limit:
+            run.counts_toward_limit = False
+            self.claimed_jobs -= 1
+            self.stop_reason = None
 
     def mark_reached(self, reason: str) -> None:
         if not self._stop_reason_logged:

@@ -120,8 +120,8 @@ class Worker:
             worker fails with an error. Off by default.
         until_empty: Stops the worker once no job is ready and its running jobs have finished. Off
             by default.
-        max_jobs: Stops the worker after it has claimed and finished this many jobs. Defaults to no
-            limit.
+        max_jobs: Stops the worker after it has claimed and finished this many jobs. Jobs that are
+            released without starting do not count. Defaults to no limit.
         max_memory: Stops the worker once the process uses more than this many bytes. Running jobs
             finish first. Defaults to no limit.
 

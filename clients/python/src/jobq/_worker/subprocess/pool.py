@@ -28,7 +28,7 @@ from typing import Any
 
 from ..._db.connection import Rows
 from ..._job.actions import WAIT_ACTIONS
-from ..._job.outcomes import COMMITTED, Outcome, Release
+from ..._job.outcomes import COMMITTED, NOT_STARTED, Outcome
 from ..._job.run import JobRun
 from ..handler_registry import Definitions
 from ..runner import outcome_from_error
@@ -245,7 +245,7 @@ class ProcessPool:
         """Runs a job in a child process. A drop-in replacement for `runner.run_in_thread`."""
         process = self._acquire()
         if process is None:
-            return Release()
+            return NOT_STARTED
         try:
             outcome = process.run_job(run)
             process.is_idle = True
