@@ -197,8 +197,12 @@ class Proxy:
             return self.changed.wait_for(lambda: self.lost, seconds)
 
     def close(self):
+        if self.closed:
+            return
         self.closed = True
         self.delivering.set()
+        # close() alone would leave accept() blocked, on a descriptor that another proxy may reuse.
+        self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
         with self.changed:
             links = list(self.links)
