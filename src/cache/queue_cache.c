@@ -576,6 +576,28 @@ queue_list_ids(MemoryContext context, int32 **ids)
 }
 
 /*
+ * Check for a queue with a dirty snapshot, which also sees queues that other transactions are still
+ * creating. Like any non-MVCC scan, this can miss a row whose update commits during the scan.
+ */
+bool
+queue_exists_dirty(int32 id)
+{
+	Relation rel = installation_open_table(TABLE_QUEUE, AccessShareLock);
+	SnapshotData dirty;
+	ScanKeyData key;
+	SysScanDesc scan;
+	bool found;
+
+	InitDirtySnapshot(dirty);
+	ScanKeyInit(&key, Anum_queue_id, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(id));
+	scan = systable_beginscan(rel, installation_index_oid(TABLE_QUEUE, 0), true, &dirty, 1, &key);
+	found = HeapTupleIsValid(systable_getnext(scan));
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+	return found;
+}
+
+/*
  * Validate a JSON argument with json_enforce_limits(), using the queue's size limit. Does nothing
  * if json is NULL. argname is used in error messages.
  */

@@ -210,6 +210,7 @@ extern QueueInfo *queue_find(const text *name);
 extern QueueInfo *queue_by_id(int32 id);
 extern bool queue_begin_claim(QueueInfo *queue);
 extern int queue_list_ids(MemoryContext context, int32 **ids);
+extern bool queue_exists_dirty(int32 id);
 extern int queue_parse_backoff(const char *name);
 extern int queue_parse_on_crash(const char *name);
 extern void queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *argname);

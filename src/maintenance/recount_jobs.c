@@ -313,13 +313,14 @@ sync_queue_slots(TaskContext *task)
 
 	/*
 	 * We read the slots before the table, so a committed queue with live counters can't be mistaken
-	 * for a dropped one. We might free the slot of a queue whose creation hasn't committed yet, but
-	 * it will get a new slot later and be recounted.
+	 * for a dropped one. A queue whose creation hasn't committed must keep its slot too, because
+	 * that is where the commit will add its job counts and due times.
 	 */
 	dependency_lock_slots(ExclusiveLock);
 	n = queue_list_ids(task->run_context, &ids);
 	for (int i = 0; i < nused; i++)
-		if (bsearch(&used[i], ids, n, sizeof(int32), compare_ids) == NULL)
+		if (bsearch(&used[i], ids, n, sizeof(int32), compare_ids) == NULL &&
+			!queue_exists_dirty(used[i]))
 			shmem_queue_free(MyDatabaseId, used[i]);
 	dependency_unlock_slots(ExclusiveLock);
 	for (int i = 0; i < n; i++)

@@ -304,7 +304,7 @@ subtest 'short-lived queues do not leak slots' => sub {
 	$exact->('new', 'a queue gets a slot after many queues with waiters are dropped');
 	$_->close for @waiters;
 
-	# A recount cannot see an uncommitted queue.
+	# A recount cannot see an uncommitted queue, but must not give its slot to another.
 	$session->query(
 		q{BEGIN;
 			SELECT jobq.create_queue('late'), jobq.enqueue('late', '1', delay => '300 ms'),
@@ -315,7 +315,10 @@ subtest 'short-lived queues do not leak slots' => sub {
 		q{SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 			WHERE q.name = 'other'},
 		'a recount finishes while another queue is being created');
+	sql(q{SELECT jobq.create_queue('third')});
 	$session->query('COMMIT');
+	is(sql(q{SELECT enqueued_total FROM jobq.queues WHERE queue = 'late'}),
+		'2', 'jobs are counted in a queue that the recount missed');
 	becomes(q{SELECT count(*) = 2 FROM jobq_internal.ready},
 		'a delayed job is promoted in a queue that the recount missed');
 	is( sql(q{SELECT string_agg(payload::text, ' ' ORDER BY payload::text)

@@ -187,9 +187,9 @@ advance_watch_state(QueueSlot *slot, uint32 value)
  * Acquire the lock that keeps a watch_state change from racing with the cleanup of queue slots.
  *
  * If the scheduler can't see a queue, it frees the queue's slot while holding this lock
- * exclusively. But the transaction creating that queue could commit in the meantime. Without the
- * lock, another backend could then set watch_state just before the slot is freed, and the change
- * would be lost.
+ * exclusively. In rare cases, that can be a queue that has just been created (see
+ * queue_exists_dirty()). Without the lock, another backend could then set watch_state just before
+ * the slot is freed, and the change would be lost.
  */
 void
 dependency_lock_slots(LOCKMODE mode)
