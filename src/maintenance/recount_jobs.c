@@ -280,6 +280,7 @@ install_counts(TaskContext *task, QueueRecount *counts, int n)
 			for (int g = 0; g < NUM_GAUGES; g++)
 				slot->counts[g] = counts[i].gauges[g] + slot->recount_deltas[g];
 			slot->last_recount_id = task->db->recount_id;
+			slot->last_recount_next_xid = task->db->recount_next_xid;
 			slot->counts_exact = true;
 			if (counts[i].alert_dead > 0 && dead_alert_check(slot, counts[i].alert_dead, 0, 0, 0))
 				scheduler_request_task(TASK_RAISE_DEAD_ALERTS, DT_NOBEGIN);

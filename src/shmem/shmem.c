@@ -309,7 +309,7 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	memset(&slot->flow_by_minute, 0, sizeof(slot->flow_by_minute));
 	memset(&slot->flow_by_hour, 0, sizeof(slot->flow_by_hour));
 	slot->next_sample_at = DT_NOBEGIN;
-	slot->last_recount_id = 0;
+	slot->last_recount_id = slot->last_recount_next_xid = 0;
 	memset(slot->recount_deltas, 0, sizeof(slot->recount_deltas));
 	slot->next_due_at = DT_NOBEGIN;
 	slot->delayed_cursor = DT_NOBEGIN;

@@ -240,7 +240,8 @@ typedef struct QueueSlot
 	/* Counters and timestamps, protected by mutex. */
 	bool counts_exact; /* do the gauges in counts[] match the tables? */
 	int64 counts[NUM_COUNTERS];
-	uint64 last_recount_id; /* DbSlot.recount_id of the recount that set the gauges */
+	uint64 last_recount_id;       /* DbSlot.recount_id of the recount that set the gauges */
+	uint64 last_recount_next_xid; /* that recount's DbSlot.recount_next_xid */
 	LatencyHistogram histograms[NUM_LATENCY_KINDS];
 	TimestampTz next_sample_at; /* when the next flow sample is due */
 	FlowSeries flow_by_minute;

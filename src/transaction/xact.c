@@ -24,6 +24,7 @@
 
 #include "base/clock.h"
 #include "base/counters.h"
+#include "base/debug.h"
 #include "base/guc.h"
 #include "base/lanes.h"
 #include "shmem/claim_cursor.h"
@@ -488,10 +489,11 @@ xact_register_database(Oid ext_oid)
 
 /*
  * Apply one QueueChanges entry to the queue's slot. visible_to_recount indicates whether the last
- * recount's snapshot saw this transaction. Returns true if the scheduler needs to be woken.
+ * recount's snapshot saw this transaction, whose ID is xid. Returns true if the scheduler needs to
+ * be woken.
  */
 static bool
-apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
+apply_queue_changes(QueueChanges *changes, FullTransactionId xid, bool visible_to_recount)
 {
 	QueueSlot *slot = changes->slot;
 	bool wake_scheduler = false;
@@ -515,6 +517,16 @@ apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
 			visible_to_recount && slot->last_recount_id == xact_db_slot->recount_id;
 		TimestampTz now = jobq_test ? clock_now() : GetCurrentTransactionStopTimestamp();
 
+		/*
+		 * An earlier recount may have seen them too, if we stalled after committing. Its snapshot
+		 * is gone, so we can't tell, and the queue must be counted again.
+		 */
+		if (visible_to_recount && !already_counted && FullTransactionIdIsValid(xid) &&
+			U64FromFullTransactionId(xid) < slot->last_recount_next_xid)
+		{
+			slot->counts_exact = false;
+			wake_scheduler = true;
+		}
 		queue_flow_maybe_sample(slot, now);
 		if (changes->repeated_failure_job_id != 0)
 		{
@@ -602,7 +614,7 @@ apply_all_queue_changes(FullTransactionId xid)
 	LWLockAcquire(&xact_db_slot->count_lock, LW_SHARED);
 	visible_to_recount = shmem_xid_visible_to_recount(xact_db_slot, xid);
 	for (int i = 0; i < xact_queue_changes.nitems; i++)
-		wake |= apply_queue_changes(QUEUE_CHANGES(i), visible_to_recount);
+		wake |= apply_queue_changes(QUEUE_CHANGES(i), xid, visible_to_recount);
 	LWLockRelease(&xact_db_slot->count_lock);
 
 	SpinLockAcquire(&xact_db_slot->mutex);
@@ -833,6 +845,7 @@ xact_at_commit(void)
 	if (TimestampDifferenceExceeds(GetCurrentTransactionStopTimestamp(), GetCurrentTimestamp(),
 								   STALLED_COMMIT_MS))
 		shmem_record_outage(xact_db_slot);
+	DEBUG_POINT("commit-visible");
 	apply_deferred_changes();
 	reset_xact_state();
 }

@@ -243,6 +243,26 @@ subtest 'resume_queue wakes waiters' => sub {
 	$_->close for @waiters;
 };
 
+subtest 'a commit that stalls during two recounts is counted once' => sub {
+	need_debug_points();
+	my $session = JobqSession->new($node);
+	$session->query(q{SET jobq.debug_point = 'commit-visible'});
+	hold('commit-visible');
+	$session->send(q{SELECT jobq.create_queue('stalled'), jobq.enqueue('stalled')});
+	poll_until('the commit is visible',
+		q{SELECT count(*) = 1 FROM jobq.queues WHERE queue = 'stalled'});
+	for my $queue ('first recount', 'second recount')
+	{
+		sql("SELECT jobq.create_queue('$queue')");
+		poll_until("the $queue has finished", 'SELECT bool_and(exact) FROM jobq.queues');
+	}
+	unlock('commit-visible');
+	$session->result;
+	poll_until('the counts are exact', 'SELECT bool_and(exact) FROM jobq.queues');
+	is(sql(q{SELECT ready FROM jobq.queues WHERE queue = 'stalled'}), '1', 'one job is ready');
+	$session->close;
+};
+
 $holder->close;
 verify_ok($node);
 $node->stop;
