@@ -407,7 +407,7 @@ sub load_round
 			  grep { $_->{run}->pumpable } @workers;
 		},
 		long => 1);
-	$break->();
+	$break->(@workers);
 	eval { $_->{run}->finish } for @workers;
 	note_tokens($name, map { $_->{err} } @workers);
 	my @errors = grep { /ERROR/ && !/terminating|crash/ } map { split /\n/, $_->{err} } @workers;
@@ -419,11 +419,13 @@ sub load_round
 
 sub kill_one
 {
-	my ($like) = @_;
+	my ($like, @workers) = @_;
 	my $pid;
 	poll_until(
 		'a backend to kill is found',
 		sub {
+			# Keep reading the workers' notices, or they would block between transactions.
+			$_->{run}->pump_nb for grep { $_->{run}->pumpable } @workers;
 			$pid = sql(
 				"SELECT pid FROM pg_stat_activity
 					WHERE application_name = 'load' AND query LIKE '%$like%'
@@ -438,9 +440,9 @@ sub kill_one
 }
 
 subtest 'crashes under load' => sub {
-	load_round('producer killed', sub { kill_one('produce') });
-	load_round('worker killed', sub { kill_one('consume') });
-	load_round('batch worker killed', sub { kill_one('consume(10') });
+	load_round('producer killed', sub { kill_one('produce', @_) });
+	load_round('worker killed', sub { kill_one('consume', @_) });
+	load_round('batch worker killed', sub { kill_one('consume(10', @_) });
 	load_round('immediate stop', sub { crash() });
 	load_round(
 		'sessions terminated',
