@@ -40,6 +40,14 @@
 #define MIN_BACKOFF_USECS USECS_PER_SEC
 #define MAX_BACKOFF_USECS (60 * USECS_PER_SEC)
 
+/* Which queues to recount. */
+typedef enum RecountScope
+{
+	RECOUNT_INEXACT,
+	RECOUNT_WITH_HANDLERS, /* those that have in-database handlers */
+	RECOUNT_ALL
+} RecountScope;
+
 /* Recount results for one queue. gauges[] is indexed by JobqCounter. */
 typedef struct QueueRecount
 {
@@ -171,12 +179,17 @@ publish_snapshot(DbSlot *db)
 	return fits ? RegisterSnapshot(snapshot) : NULL;
 }
 
-/*
- * Build an array of the queues to recount in task->run_context, and return its length. Queues whose
- * counters are already exact are included only if "all" is true.
- */
+static bool
+slot_is_in_scope(QueueSlot *slot, RecountScope scope)
+{
+	if (scope == RECOUNT_WITH_HANDLERS)
+		return pg_atomic_read_u32(&slot->max_executors) > 0;
+	return scope == RECOUNT_ALL || !slot->counts_exact;
+}
+
+/* Build an array of the queues to recount in task->run_context, and return its length. */
 static int
-collect_queues_to_count(TaskContext *task, bool all, QueueRecount **counts)
+collect_queues_to_count(TaskContext *task, RecountScope scope, QueueRecount **counts)
 {
 	int n = 0;
 
@@ -186,7 +199,7 @@ collect_queues_to_count(TaskContext *task, bool all, QueueRecount **counts)
 		QueueSlot *slot = &jobq_queues[i];
 		QueueInfo *queue;
 
-		if (!task_owns_queue_slot(task, slot) || (slot->counts_exact && !all))
+		if (!task_owns_queue_slot(task, slot) || !slot_is_in_scope(slot, scope))
 			continue;
 		memset(&(*counts)[n], 0, sizeof(QueueRecount));
 		(*counts)[n].slot = slot;
@@ -341,14 +354,14 @@ recount_jobs_undo(TaskContext *task)
 }
 
 /*
- * Recount the queues with inexact counters, or every queue if "all" is true. Returns false if too
- * many transactions are in progress, in which case the caller must retry.
+ * Recount the queues in the given scope. Returns false if too many transactions are in progress, in
+ * which case the caller must retry.
  */
 static bool
-recount_queues(TaskContext *task, bool all)
+recount_queues(TaskContext *task, RecountScope scope)
 {
 	QueueRecount *counts;
-	int n = collect_queues_to_count(task, all, &counts);
+	int n = collect_queues_to_count(task, scope, &counts);
 	Snapshot snapshot;
 
 	if (n == 0)
@@ -365,19 +378,24 @@ recount_queues(TaskContext *task, bool all)
 /*
  * Recount queues as needed. After a PREPARE TRANSACTION, we keep retrying until no prepared
  * transaction involving jobq remains, and then recount every queue. Each retry also triggers the
- * other tasks, since one prepared transaction may have committed while another is still open.
+ * other tasks, since one prepared transaction may have committed while another is still open. For
+ * the same reason, it recounts the queues with handlers: executors skip a queue whose counters show
+ * no ready jobs.
  */
 static void
 recount_jobs_run(TaskContext *task)
 {
 	/* An explicit request means that rows may have changed behind our back, e.g., through 2PC. */
 	bool prepared = !TIMESTAMP_IS_NOEND(task->requested_run_at);
-	bool done;
+	bool done = false;
 
 	if (!task_begin_xact(task))
 		return;
 	sync_queue_slots(task);
-	done = !(prepared && has_open_prepared_xact()) && recount_queues(task, prepared);
+	if (prepared && has_open_prepared_xact())
+		(void) recount_queues(task, RECOUNT_WITH_HANDLERS);
+	else
+		done = recount_queues(task, prepared ? RECOUNT_ALL : RECOUNT_INEXACT);
 	task_commit_xact(task);
 	if (done)
 		waiting_since = DT_NOEND;

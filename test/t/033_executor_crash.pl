@@ -427,6 +427,7 @@ subtest 'stopping and starting handlers' => sub {
 	$id = enqueue_sql('SELECT 1');
 	$s->query(q{COMMIT PREPARED 'start'});
 	ends_as($id, 'completed 1', 'a prepared transaction can start handlers');
+	$s->query(q{BEGIN; SELECT jobq.enqueue('note', '{"sleep": 0}'); PREPARE TRANSACTION 'open'});
 	$s->query(
 		q{BEGIN;
 			SELECT jobq.create_queue('late'), jobq.set_handler('late', 'run');
@@ -436,6 +437,12 @@ subtest 'stopping and starting handlers' => sub {
 	$s->query(q{COMMIT PREPARED 'set'});
 	becomes(q{SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'late' AND state = 'completed'},
 		'a prepared transaction can set a handler');
+	$id =
+	  $s->query(
+		q{BEGIN; SELECT jobq.enqueue('run', '{"sql": "SELECT 1"}'); PREPARE TRANSACTION 'job'});
+	$s->query(q{COMMIT PREPARED 'job'});
+	ends_as($id, 'completed 1', 'a job runs after COMMIT PREPARED while another is still open');
+	$s->query(q{ROLLBACK PREPARED 'open'});
 
 	# Paused queues and jobq.enabled
 	sql(q{SELECT jobq.pause_queue('run')});
