@@ -358,7 +358,7 @@ signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inb
  * the wait already exists, it is loaded into *wait.
  *
  * We save the current time in wait->checked_at, and signal_register_wait() compares the deadline
- * with that. The caller chooses its locks by our result, so a timeout must not come as a surprise.
+ * with that. The caller chooses its locks based on our result, so both must use the same time.
  */
 SignalOutcome
 signal_peek_outcome(SignalWait *wait)
