@@ -15,10 +15,17 @@ here=$(dirname "$0")
 jobq_require_linux
 # shellcheck source=scripts/lib/progress.sh
 . "$here/lib/progress.sh"
+# shellcheck source=scripts/lib/environment.sh
+. "$here/lib/environment.sh"
+jobq_reset_environment
 mapfile -t sets < <(printf '%s\n' "${@:-demo}" | sort -u)
-export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive
+export DEBIAN_FRONTEND=noninteractive
 # shellcheck source=scripts/lib/go.sh
 . "$here/lib/go.sh"
+
+CREATECLUSTER_FILE=/etc/postgresql-common/createcluster.d/jobq.conf
+POLICY_FILE=/usr/sbin/policy-rc.d
+TEMPORARY_MARK="# jobq's install-deps.sh created this file temporarily. It is safe to delete."
 
 die()
 {
@@ -190,8 +197,9 @@ need_tests()
 {
 	need_server
 	need ccache command -v ccache
-	need perl command -v prove
-	need libipc-run-perl perl -MIPC::Run -e 1
+	# Debian's PGXS runs the system's prove, whichever Perl is first in PATH.
+	need perl test -x /usr/bin/prove
+	need libipc-run-perl /usr/bin/perl -MIPC::Run -e 1
 	need_module psycopg2
 	need_module croniter
 	need_module hypothesis
@@ -416,30 +424,36 @@ apt_status()
 	tail -n 1 "$status_log" | sed -nE 's/.*:([0-9]+)\.[0-9]+:/\1 /p'
 }
 
-# Create file $1 with contents $2, and remove it on exit. An existing file is left alone.
+# Create the system file $1 with contents $2, unless it exists. We remove it on exit.
 temporary_file()
 {
 	[ ! -e "$1" ] || return 0
 	mkdir -p "$(dirname "$1")"
-	printf '%s\n' "$2" >"$1"
+	printf '%s\n' "$2" "$TEMPORARY_MARK" >"$1"
 	chmod 755 "$1"
-	temporary+=("$1")
+}
+
+# Remove the files that temporary_file has created, including those of a run that was killed.
+remove_temporary_files()
+{
+	grep -slxF "$TEMPORARY_MARK" "$CREATECLUSTER_FILE" "$POLICY_FILE" | xargs -r rm
 }
 
 install_packages()
 {
 	log=$(mktemp) status_log=$(mktemp)
-	temporary=("$log" "$status_log")
-	trap 'rm -f "${temporary[@]}"' EXIT
+	trap 'rm -f "$log" "$status_log"; remove_temporary_files' EXIT
 	# Refresh the package lists first, since they determine which PostgreSQL version we install.
 	apt_get update
 	list_missing
 	require_offered
 
-	# Prevent the packages from creating a cluster or starting their services.
+	# Prevent the packages from creating a cluster or starting their services. The policy only
+	# applies to our own apt-get, so it is harmless if we are killed before we can remove it.
 	[ -e /usr/share/postgresql-common/createcluster.conf ] ||
-		temporary_file /etc/postgresql-common/createcluster.d/jobq.conf 'create_main_cluster = false'
-	temporary_file /usr/sbin/policy-rc.d $'#!/bin/sh\nexit 101'
+		temporary_file "$CREATECLUSTER_FILE" 'create_main_cluster = false'
+	export JOBQ_INSTALLING=1
+	temporary_file "$POLICY_FILE" $'#!/bin/sh\n[ -z "$JOBQ_INSTALLING" ] || exit 101'
 
 	echo "installing: ${missing[*]}" >&2
 	if ! apt_get install --no-install-recommends "${missing[@]}"; then

@@ -5,7 +5,9 @@
 set -eu
 modules=$1
 shift
-if ! perl -MIPC::Run -e 1 2>/dev/null || [ ! -e "$modules/PostgreSQL/Test/Cluster.pm" ]; then
+# prove's interpreter need not be the first Perl in PATH.
+read -ra perl < <(sed -n '1s/^#!//p' "$(command -v "$1")" 2>/dev/null) || perl=(false)
+if ! "${perl[@]}" -MIPC::Run -e 1 2>/dev/null || [ ! -e "$modules/PostgreSQL/Test/Cluster.pm" ]; then
 	echo "skipped: the TAP tests need Perl's IPC::Run and the server's PostgreSQL::Test::Cluster"
 	exit
 fi
