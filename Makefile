@@ -77,6 +77,7 @@ include $(PGXS)
 # The TAP tests spend most of their time waiting, so run them in parallel.
 PG_PROVE_FLAGS += -I test/lib --jobs 4
 PROVE := bash test/lib/prove.sh $(top_srcdir)/src/test/perl $(PROVE)
+installcheck: check-server
 else
 all install installcheck clean:
 	@echo "could not find the PostgreSQL server development files (PGXS); set PG_CONFIG or run: bash scripts/install-deps.sh demo" >&2; exit 1
@@ -113,6 +114,11 @@ $(EXTENSION)--$(EXTVERSION).sql: $(SQL_PARTS)
 $(EMPTY_UPDATES): src/sql/empty_update.sql
 	cp $< $@
 
+# The TAP tests start their own servers, and pg_regress options can choose another one.
+SERVER_OPTIONS = $(filter --host% --port% --user% --temp-%,$(REGRESS_OPTS) $(EXTRA_REGRESS_OPTS))
+check-server:
+	@$(if $(strip $(REGRESS)$(ISOLATION)),$(if $(SERVER_OPTIONS),,bash test/lib/check-server.sh '$(bindir)/psql'))
+
 format:
 	bash scripts/lint/lint.sh --format
 
@@ -126,4 +132,4 @@ docs:
 dist:
 	bash scripts/release/source.sh .
 
-.PHONY: dist docs format generate .force
+.PHONY: check-server dist docs format generate .force
