@@ -7,7 +7,7 @@
 #	                                               with default settings
 #	installcheck.sh packager --short               only the regression tests of the quick set
 set -u
-cd "$(dirname "$0")/../.." || exit 1
+CDPATH='' cd "$(dirname "$0")/../.." || exit 1
 . scripts/lib/server.sh
 suite=$1
 shift
@@ -15,7 +15,7 @@ shift
 # Run "make installcheck". Callers select the tests by overriding make variables.
 installcheck()
 {
-	as_pg env -u MAKEFLAGS make -s -C "$work" installcheck PG_CONFIG="$JOBQ_BIN/pg_config" \
+	as_pg make -s -C "$work" installcheck PG_CONFIG="$JOBQ_BIN/pg_config" \
 		PROVE_FLAGS=--timer "$@"
 }
 
@@ -41,6 +41,18 @@ default_files()
 names()
 {
 	printf '%s\n' "${files[@]}" | sed -n "s|.*/\(.*\)\.$1$|\1|p" | xargs
+}
+
+# accept RESULTS EXPECTED: copy the changed output files to the checkout, and to our copy of it.
+accept()
+{
+	local result expected
+	for result in "$work/$1"/*.out; do
+		expected=$2/${result##*/}
+		[ ! -e "$result" ] || cmp -s "$result" "$work/$expected" && continue
+		cp "$result" "$work/$expected" && cp "$result" "$JOBQ_CHECKOUT/$expected" || exit 1
+		echo "accepted $expected"
+	done
 }
 
 # Run each pgTAP file in its own database.
@@ -99,6 +111,13 @@ case $suite in
 		;;
 esac
 
+# Accept the output of an extra run. The real run then fails only if the output is not reproducible.
+if [[ -n ${JOBQ_ACCEPT:-} && $suite == @(regress|isolation|sql-long) ]]; then
+	"${run[@]}" --ignore-errors >/dev/null 2>&1
+	accept results expected
+	accept output_iso/results test/isolation/expected
+fi
+
 log=$JOBQ_TMP/log
 "${run[@]}" 2>&1 | tee "$log"
 status=${PIPESTATUS[0]}
@@ -114,11 +133,6 @@ if [ "$status" != 0 ]; then
 	sed -nE 's|^\S+/(\w+)\.pl +\(Wstat.*|\1|p' "$log" | while read -r name; do
 		tail -n 15 "$work"/tmp_check/log/*"$name"*
 	done
-fi
-if [ -n "${JOBQ_ACCEPT:-}" ]; then
-	[ ! -d "$work/results" ] || cp "$work"/results/*.out "$JOBQ_CHECKOUT/expected/"
-	[ ! -d "$work/output_iso" ] ||
-		cp "$work"/output_iso/results/*.out "$JOBQ_CHECKOUT/test/isolation/expected/"
 fi
 if grep -ashE -A25 'was terminated by signal|TRAP:|PANIC:|ERROR: AddressSanitizer|runtime error:' \
 	"$JOBQ_TMP/server.log" | head -100 | grep .; then
