@@ -12,7 +12,7 @@
 #
 # The server has default settings, plus pg_stat_statements to count the buffers.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+CDPATH='' cd "$(dirname "$0")/.."
 bash scripts/install-deps.sh demo
 . scripts/lib/server.sh
 JOBQ_PRELOAD=jobq,pg_stat_statements jobq_start pg_stat_statements.track_planning=on

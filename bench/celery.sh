@@ -7,7 +7,7 @@
 # PostgreSQL waits for a disk flush on every commit; Redis, with its default settings, does not.
 # Exits with status 1 if tasks run more slowly with jobq.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 . scripts/lib/server.sh
 . clients/python/integration/celery/install.sh
 command -v redis-server >/dev/null || jobq_die 'redis-server is not installed'

@@ -5,7 +5,7 @@
 #	bash bench/fleet.sh wakeups [WORKERS...]   wake-ups and start latency (default: 60 and 500)
 set -euo pipefail
 
-cd "$(dirname "$0")/.."
+CDPATH='' cd "$(dirname "$0")/.."
 bash scripts/install-deps.sh node
 . scripts/lib/server.sh
 . bench/lib.sh

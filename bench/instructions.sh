@@ -34,7 +34,7 @@ LIVES=20 # measured calls per library case; these are much slower
 [ $# -le 2 ] || { echo 'usage: instructions.sh [CHECKOUT [CHECKOUT]]' >&2; exit 2; }
 mapfile -t checkouts < <(realpath "$@")
 
-cd "$(dirname "$0")/.."
+CDPATH='' cd "$(dirname "$0")/.."
 CASES=${CASES:-functions libraries first}
 bash scripts/install-deps.sh demo
 [[ $CASES != *libraries* ]] || bash scripts/install-deps.sh libraries

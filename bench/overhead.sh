@@ -12,7 +12,7 @@ SHORT=100 # transactions
 LONG=1100
 WORKLOADS=({tpcb-like,select-only}/{simple,prepared})
 
-cd "$(dirname "$0")/.."
+CDPATH='' cd "$(dirname "$0")/.."
 bash scripts/install-deps.sh demo
 . scripts/lib/server.sh
 . bench/lib.sh

@@ -36,7 +36,7 @@ export SECS=${SECS:-2} RUNS=${RUNS:-3} MINUTES=${MINUTES:-45} PEERS=$*
 export SNAPSHOT_SECS=${SNAPSHOT_SECS:-300}
 export PYTHONDONTWRITEBYTECODE=1
 
-cd "$(dirname "$0")/.."
+CDPATH='' cd "$(dirname "$0")/.."
 . bench/peers/paths.sh
 python=$PEERS_DIR/python/bin/python
 results=${RESULTS:-$PEERS_DIR/results.json}

@@ -50,7 +50,7 @@ sections=(enqueue enqueue_many drain life one_by_one many_workers snapshot claim
 chosen=("${@:-all}")
 [ "${chosen[*]}" != all ] || chosen=("${sections[@]}")
 
-cd "$(dirname "$0")/.."
+CDPATH='' cd "$(dirname "$0")/.."
 bash scripts/install-deps.sh demo
 . scripts/lib/server.sh
 . bench/lib.sh

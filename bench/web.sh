@@ -9,7 +9,7 @@
 # worst latency and server CPU time (work). jobq-web measures latency from statement to result. CPU
 # time is largely unaffected by other load on the machine.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
+here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
 bash "$here/../scripts/install-deps.sh" dashboard
 . "$here/../scripts/lib/server.sh"
 jobq_start fsync=off shared_buffers=2GB max_wal_size=8GB

@@ -17,7 +17,7 @@ jobq_require_linux
 set -euo pipefail
 
 folder=$(realpath -m -- "${1:-.}")
-cd "$(dirname "$0")/.."
+CDPATH='' cd "$(dirname "$0")/.."
 case ${1:-} in
 	--serve) exec bash examples/demo/serve.sh ;;
 	-*) echo 'usage: bash examples/demo.sh [--serve | FOLDER]' >&2 && exit 2 ;;
@@ -125,6 +125,7 @@ while :; do
 		shown=$second
 	fi
 	((open > 0)) || break
+	require_workers
 	progresses "$completed jobs completed" || break
 	if [ -z "$victim" ] && [ -s "$JOBQ_TMP/victim" ]; then
 		kill_victim

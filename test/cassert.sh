@@ -5,7 +5,7 @@
 #	test/cassert.sh                     the regression, isolation and TAP tests
 #	test/cassert.sh sql/groups*.sql     only these suites or files, as with test/check.sh
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 bash scripts/install-deps.sh cassert || exit 1
 
 PG_CONFIG=$(bash test/lib/cassert-server.sh) || exit 1

@@ -21,9 +21,9 @@ set -u
 # shellcheck source=scripts/lib/platform.sh
 . "$(dirname "$0")/../scripts/lib/platform.sh"
 jobq_require_linux
-cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 exec </dev/null
-export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD
+export JOBQ_CHECKOUT=$PWD
 
 PASSED_TEST='^ok |\.\.\.* ok | PASSED '
 FAILED_TEST='^ *not ok\b| FAILED\b|# +Failed test|^Dubious'
@@ -212,11 +212,11 @@ bash scripts/install-deps.sh "${packages[@]}" || { echo '0 passed, 1 failed'; ex
 . scripts/lib/server.sh
 SECONDS=0
 # The tests create and delete hundreds of databases and servers, which is much faster in memory.
-if [ "$(df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 { print $4 }')" -ge 8000 ] 2>/dev/null &&
-	! findmnt -no OPTIONS /dev/shm | grep -q noexec; then
-	: "${JOBQ_TMP_PARENT:=/dev/shm}"
+if [ "$(df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 { print $4 }')" -ge 8000 ] 2>/dev/null; then
+	jobq_tmp /dev/shm
+else
+	jobq_tmp
 fi
-jobq_tmp
 touch "$JOBQ_TMP/counts"
 trap finish EXIT
 

@@ -8,7 +8,7 @@
 # The last line of output is "N passed, N failed". A sanitizer error aborts the backend and writes a
 # report to the server log. The server then restarts, and the test fails.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 bash scripts/install-deps.sh sanitize || exit 1
 
 passed=0

@@ -4,7 +4,7 @@
 # versions; remove the directory to upgrade. If a queue cannot be installed, its name and the reason
 # are written to $PEERS_DIR/missing and the comparison runs without it.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 . ./paths.sh
 mkdir -p "$PEERS_DIR"
 : >"$PEERS_DIR/missing"

@@ -6,7 +6,7 @@
 #	install.sh python DIRECTORY    a `python` wrapper that can import the library, and `adapter`
 #	install.sh go DIRECTORY        `adapter`
 set -eu
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+root=$(CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=scripts/lib/packages.sh
 . "$root/scripts/lib/packages.sh"
 library=$1 directory=$2 cache=$CLIENTS_DIR/$1-library

@@ -9,9 +9,8 @@
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
 #	libraries.sh --programs       only programs.py; --soak runs 20 times as many programs
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
-export LC_ALL=C.UTF-8
 
 bash scripts/install-deps.sh libraries || exit 1
 . scripts/lib/server.sh

@@ -11,7 +11,7 @@
 # With --slow-disk, a WAL flush takes 3 ms. If the script can mount file systems, it also puts the
 # scenarios' databases on a small disk, which the `disk` commands require.
 set -u
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+here=$(CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=scripts/lib/server.sh
 . "$here/../../scripts/lib/server.sh"
 

@@ -2,7 +2,7 @@
 # Runs an Airflow DAG with jobq as the Celery broker, kills the worker in the middle of a task, and
 # checks that a second worker finishes the DAG. The last line is "N passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh
@@ -71,7 +71,6 @@ trap 'finish; jobq_cleanup' EXIT
 
 port=${PORT:-8130}
 export PATH=$CLIENTS_DIR/airflow/bin:$PATH PYTHONPATH=$JOBQ_SRC/clients/python/src
-export no_proxy=127.0.0.1
 export AIRFLOW_HOME=$JOBQ_TMP/airflow
 export AIRFLOW__API__BASE_URL=http://127.0.0.1:$port
 export AIRFLOW__CORE__DAGS_FOLDER=$JOBQ_SRC/examples/airflow/dags

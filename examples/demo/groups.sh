@@ -10,7 +10,7 @@
 # install, and exits with status 0 if all checks pass.
 set -euo pipefail
 
-cd "$(dirname "$0")/../.."
+CDPATH='' cd "$(dirname "$0")/../.."
 orders=${1:-1000}
 [[ $orders =~ ^[1-9][0-9]{0,5}$ ]] || { echo "usage: groups.sh [ORDERS]" >&2; exit 2; }
 workers=8
@@ -161,6 +161,7 @@ while :; do
 		shown=$second
 	fi
 	((open > 0)) || break
+	require_workers
 	progresses "$completed steps completed" || break
 	# Stop injecting faults near the end, or we would keep interrupting the last few jobs.
 	if ((now > next_event && (stalls == 0 || open > workers + orders / 12))); then

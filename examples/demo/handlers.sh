@@ -10,7 +10,7 @@
 # install, and exits with status 0 if all checks pass.
 set -euo pipefail
 
-cd "$(dirname "$0")/../.."
+CDPATH='' cd "$(dirname "$0")/../.."
 sales=${1:-2000}
 [[ $sales =~ ^[1-9][0-9]{1,5}$ ]] || { echo "usage: handlers.sh [SALES] (minimum: 10)" >&2; exit 2; }
 
@@ -69,7 +69,7 @@ pids[1]=$!
 disown "$!"
 
 start=${EPOCHREALTIME/[.,]/}
-setsid psql -X -q -v ON_ERROR_STOP=1 >"$JOBQ_TMP/client.log" 2>&1 <<SQL &
+setsid psql -X -q -v ON_ERROR_STOP=1 >"$JOBQ_TMP/workers.log" 2>&1 <<SQL &
 CREATE PROCEDURE sell(n int) LANGUAGE plpgsql AS \$\$
 BEGIN
 	FOR i IN 1 .. n LOOP

@@ -4,12 +4,6 @@ failed=0
 pids=() # worker PIDs
 patience=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) # seconds
 
-# Isolate the demo from the user's locale and PostgreSQL connection settings.
-export LC_ALL=C.UTF-8
-for variable in "${!PG@}"; do
-	[[ $variable == PG_* ]] || unset "$variable"
-done
-
 # Detect a stall: if the progress text $1 has not changed for too long, mark the demo as failed and
 # return false. An overall timeout would have to depend on the machine and the number of jobs.
 progresses()
@@ -19,6 +13,18 @@ progresses()
 	echo "no progress for $patience seconds: $1"
 	failed=1
 	return 1
+}
+
+# Exit if a worker is no longer running. Demos remove the workers that they kill from "pids".
+require_workers()
+{
+	local pid
+	for pid in "${pids[@]}"; do
+		kill -0 "$pid" 2>/dev/null && continue
+		echo 'A worker exited unexpectedly.'
+		failed=1
+		demo_verdict
+	done
 }
 
 # Wait until query $1 returns true. On timeout, mark the demo as failed.
@@ -82,11 +88,17 @@ demo_server()
 	jobq_sql "SELECT version()" | cut -d, -f1
 }
 
-# Exit with status 1 if any check failed.
+# Print the verdict. If any check failed, show the workers' log and exit with status 1.
 demo_verdict()
 {
-	((failed)) || return 0
-	echo
-	echo 'The demo failed. See the output above for details.'
+	if ((!failed)); then
+		printf '\nThe demo passed: all of its checks are ok.\n'
+		return
+	fi
+	if [ -s "$JOBQ_TMP/workers.log" ]; then
+		say "the end of the workers' log"
+		tail -n 20 "$JOBQ_TMP/workers.log"
+	fi
+	printf '\nThe demo failed. See the output above for details.\n'
 	exit 1
 }

@@ -5,7 +5,7 @@
 #	bash examples/demo.sh --serve
 set -euo pipefail
 
-cd "$(dirname "$0")/../.."
+CDPATH='' cd "$(dirname "$0")/../.."
 bash scripts/install-deps.sh serve
 . scripts/lib/server.sh
 . scripts/lib/packages.sh
@@ -19,13 +19,13 @@ jobq_sql 'SELECT pg_reload_conf()' >/dev/null
 say 'starting the dashboard and a sample application'
 install_venv "$CLIENTS_DIR/demo" examples/demo/requirements.txt
 cp -r tools/web "$JOBQ_TMP/web"
-env -u MAKEFLAGS make -s -C "$JOBQ_TMP/web" -B -j"$(nproc)" PG_CONFIG="$(jobq_pg_config)" \
+make -s -C "$JOBQ_TMP/web" -B -j"$(nproc)" PG_CONFIG="$(jobq_pg_config)" \
 	CFLAGS=-O0 LDFLAGS="-Wl,-rpath,$("$(jobq_pg_config)" --libdir)" jobq-web ||
 	jobq_die 'could not build the dashboard; install the libpq and libmicrohttpd header files'
 
 echo "To connect with psql: $JOBQ_BIN/psql -h $PGHOST -U postgres demo"
 PATH=$JOBQ_TMP/web:$PATH TMPDIR=$JOBQ_TMP PYTHONPATH=clients/python/src:examples/pipeline \
-	no_proxy=127.0.0.1 setsid "$CLIENTS_DIR/demo/bin/python" -B examples/demo/serve.py \
+	setsid "$CLIENTS_DIR/demo/bin/python" -B examples/demo/serve.py \
 	2>"$JOBQ_TMP/application.log" &
 pids=($!)
 wait $! || true

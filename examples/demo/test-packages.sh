@@ -1,7 +1,7 @@
 #!/bin/bash
 # The demo-packages suite: check that the demo tells a non-root user how to install missing
 # packages.
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 command -v apt-get >/dev/null || { echo 'this suite requires apt-get'; exit 77; }
 . scripts/lib/server.sh
 . scripts/lib/checks.sh

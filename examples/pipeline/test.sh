@@ -4,16 +4,13 @@
 #	bash examples/pipeline/test.sh                run the tests
 #	bash examples/pipeline/test.sh --seconds 60   run demo.py with these arguments instead
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 
 jobq_start fsync=off jobq.test=on
 jobq_sql 'CREATE EXTENSION IF NOT EXISTS jobq' || exit 1
 bash clients/conformance/install.sh python "$JOBQ_TMP/python" || exit 1
 python=$JOBQ_TMP/python/python
-# The model and the database are local, so ignore the user's proxy and database settings.
-export no_proxy=127.0.0.1
-unset DATABASE_URL
 
 if [ $# -gt 0 ]; then
 	"$python" examples/pipeline/demo.py "$@"

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Regenerate doc/reference/sql and test/catalog.txt from this checkout's extension. See api.py.
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
 jobq_build WERROR=1 DEBUG=1 # the same build as the tests, so it is usually cached
 jobq_start fsync=off

@@ -6,7 +6,7 @@
 #	bash scripts/docs/site.sh [NEW_DIRECTORY]    the default replaces doc/_site
 set -eu
 site=${1:+$(realpath -m "$1")}
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
 . scripts/lib/packages.sh
 

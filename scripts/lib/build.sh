@@ -42,7 +42,7 @@ jobq_sources()
 jobq_get_archive()
 {
 	local conf=$1 compiler cached
-	local -a make=(env -u MAKEFLAGS make --no-print-directory PG_CONFIG="$conf" DESTDIR=installed
+	local -a make=(make --no-print-directory PG_CONFIG="$conf" DESTDIR=installed
 		PRECOMPILE=1 DEBUG=)
 	compiler=$("$conf" --cc)
 	if ! jobq_has_compiler "$conf"; then

@@ -3,7 +3,7 @@
 # cluster functions run executables from JOBQ_BIN, which is set by jobq_install in build.sh.
 
 # shellcheck disable=SC2034 # for the callers
-JOBQ_SRC=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+JOBQ_SRC=$(CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 
 # PostgreSQL refuses to run as root.
 if [ "$(id -u)" = 0 ]; then
@@ -50,6 +50,34 @@ jobq_pg_config()
 		fi
 	done
 	jobq_die "PostgreSQL server headers not found; run scripts/install-deps.sh first"
+}
+
+# Create a temporary directory in which the server's OS user can run programs, and print its path.
+# It goes in JOBQ_TMP_PARENT if that is set, and otherwise in the first suitable directory among the
+# arguments, /tmp and /var/tmp. Keep paths short, because a Unix socket's is limited to 107 bytes.
+jobq_make_temporary_directory()
+{
+	local parent directory parents=("$@" /tmp /var/tmp)
+	[ -z "${JOBQ_TMP_PARENT:-}" ] || parents=("$(realpath -m -- "$JOBQ_TMP_PARENT")")
+	for parent in "${parents[@]}"; do
+		directory=$(mktemp -d "$parent/jobq.XXXXXX") || continue
+		if chmod 755 "$directory" && jobq_can_execute_in "$directory"; then
+			echo "$directory"
+			return
+		fi
+		rmdir "$directory"
+	done
+	jobq_die "user $JOBQ_OS_USER cannot run programs in a temporary directory (tried ${parents[*]}).
+Set JOBQ_TMP_PARENT to a directory that this user can access, and that is not mounted noexec."
+}
+
+# Return true if the server's OS user can run programs in directory $1. This fails on a noexec mount.
+jobq_can_execute_in()
+{
+	local status=0
+	command install -m 755 /dev/null "$1/probe" && as_pg test -x "$1/probe" || status=1
+	rm -f "$1/probe"
+	return $status
 }
 
 # jobq_has_compiler PG_CONFIG: return true if the compiler that built this server is installed.

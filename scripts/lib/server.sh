@@ -17,6 +17,7 @@
 
 # shellcheck source=scripts/lib/build.sh
 . "$(dirname "${BASH_SOURCE[0]}")/build.sh"
+. "$JOBQ_SRC/scripts/lib/environment.sh"
 JOBQ_TMP=
 JOBQ_DATA=
 JOBQ_BIN=
@@ -29,13 +30,14 @@ if [ -z "${PYTHON:-}" ]; then
 fi
 export PYTHON
 
-# Create the temporary directory, if not done already. The other functions call this as needed.
+# Reset the environment and create the temporary directory, if not done already. The other functions
+# call this as needed. The arguments are parent directories to try before the usual ones.
+# shellcheck disable=SC2120 # other scripts pass arguments
 jobq_tmp()
 {
 	[ -z "$JOBQ_TMP" ] || return 0
-	# Keep the path short, because Unix socket paths are limited to 107 bytes.
-	JOBQ_TMP=$(mktemp -d "${JOBQ_TMP_PARENT:-/tmp}/jobq.XXXXXX") || exit 1
-	chmod 755 "$JOBQ_TMP"
+	jobq_reset_environment
+	JOBQ_TMP=$(jobq_make_temporary_directory "$@") || exit 1
 	chown "$JOBQ_OS_USER" "$JOBQ_TMP"
 	trap jobq_cleanup EXIT
 	trap 'exit 130' INT
@@ -82,7 +84,7 @@ jobq_start()
 	jobq_configure "$data" listen_addresses= unix_socket_directories="$JOBQ_TMP/socket" \
 		shared_preload_libraries="${JOBQ_PRELOAD-jobq}" "$@"
 	JOBQ_DATA=$data
-	export PGHOST=$JOBQ_TMP/socket PGPORT=5432 PGUSER=postgres PGDATABASE=postgres PSQLRC=/dev/null
+	export PGHOST=$JOBQ_TMP/socket PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 	jobq_up
 }
 
@@ -120,7 +122,7 @@ jobq_start_pooler()
 
 jobq_sql()
 {
-	"$JOBQ_BIN/psql" -X -q -A -t -v ON_ERROR_STOP=1 -c "$1"
+	"$JOBQ_BIN/psql" -X -q -A -t -P pager=off -v ON_ERROR_STOP=1 -c "$1"
 }
 
 # Stop every server under the temporary directory, including any left behind by a killed test.

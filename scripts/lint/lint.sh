@@ -5,7 +5,7 @@
 #	lint.sh             run all checks
 #	lint.sh --format    format the source files instead
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 export RUFF_NO_CACHE=true
 
 . scripts/lib/server.sh

@@ -14,7 +14,7 @@ die()
 [ $# -gt 0 ] || die "missing output directory; see the usage comment at the top of $0"
 mkdir -p "$1"
 out=$(cd "$1" && pwd)
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

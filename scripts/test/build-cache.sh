@@ -2,7 +2,7 @@
 # Tests the build cache of scripts/lib/build.sh, with the real Makefile and two tiny files in place
 # of jobq's C code. The last line is "N passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 jobq_tmp

@@ -3,7 +3,7 @@
 # before they install anything. The last line is "N passed, N failed".
 # shellcheck disable=SC2016 # the stubs expand their own variables
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 jobq_tmp

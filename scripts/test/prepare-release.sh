@@ -2,7 +2,7 @@
 # Prepares a series of releases in a scratch repository, so that we notice when an edit breaks
 # scripts/release/prepare.py. The dist suite builds and installs a release.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . test/lib/release.sh

@@ -2,7 +2,7 @@
 # Tests how test/check.sh reports progress and failures, with two made-up suites. The last line is
 # "N passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 jobq_tmp

@@ -4,9 +4,8 @@
 #
 #	bash test/docs/examples.sh [--only js|python|go|sql] [PAGE]...
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 exec </dev/null
-export LC_ALL=C.UTF-8
 
 . scripts/lib/server.sh
 . scripts/lib/packages.sh

@@ -2,7 +2,7 @@
 # Runs the README's quick start verbatim, the programs at the top of the README, and the manual's
 # installation steps. The last line of output is "N passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh

@@ -1,8 +1,7 @@
 #!/bin/bash
 # Checks the links and API names in the documentation. The last line is "N passed, N failed".
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-export LC_ALL=C.UTF-8
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
 jobq_start fsync=off
 "$PYTHON" -B test/docs/references.py

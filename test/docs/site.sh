@@ -2,7 +2,7 @@
 # Builds the documentation site and tests it in a browser, using file: URLs. The last line of output
 # is "N passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 bash scripts/install-deps.sh venv dashboard || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh

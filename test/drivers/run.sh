@@ -7,9 +7,8 @@
 #	bash test/drivers/run.sh              all drivers
 #	bash test/drivers/run.sh python go    selected drivers: python, node, go, java, c
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
-export LC_ALL=C.UTF-8
 unset PYTHONDONTWRITEBYTECODE # let Python cache psycopg's bytecode
 
 langs=("$@")

@@ -11,7 +11,7 @@
 # The fuzzer looks for crashes, internal errors, hung statements, jobq.verify() failures and
 # privilege escalation. If a finding can be reproduced serially, it prints a minimized script.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
+here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
 . "$here/../../scripts/lib/server.sh"
 "$PYTHON" -c 'import psycopg2' 2>/dev/null ||
 	jobq_die "python3-psycopg2 is not installed; run scripts/install-deps.sh test"

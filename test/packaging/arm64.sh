@@ -8,7 +8,7 @@
 #
 # The arm64 packages are unpacked in a temporary directory, without changing dpkg or binfmt_misc.
 set -eu -o pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
 
 bash scripts/install-deps.sh arm64

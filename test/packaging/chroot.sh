@@ -46,7 +46,7 @@ if [ "${JOBQ_CHROOT_INSIDE:-}" != 1 ]; then
 	export JOBQ_CHROOT_INSIDE=1
 	exec unshare --mount --pid --fork --kill-child --propagation private bash "${BASH_SOURCE[0]}" "$@"
 fi
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 bash scripts/install-deps.sh chroot || exit 77
 
 working_tree=

@@ -7,7 +7,7 @@
 #
 # If a directory is given as an argument, the artifacts are saved there.
 set -eu -o pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
 . test/lib/release.sh
 [ "$(id -u)" = 0 ] || { echo 'must be root to create a chroot'; exit 77; }

@@ -5,7 +5,7 @@
 #
 #	bash test/packaging/image.sh
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . test/lib/blocks.sh
 . test/lib/release.sh
 command -v buildah >/dev/null || apt-get install -y --no-install-recommends buildah >/dev/null

@@ -8,7 +8,7 @@
 # arguments to "make installcheck", such as 'REGRESS=signals ISOLATION= TAP_TESTS='.
 # shellcheck disable=SC2016 # the generated scripts expand their own variables
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/checks.sh
 . test/lib/blocks.sh
 . test/lib/release.sh

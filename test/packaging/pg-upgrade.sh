@@ -4,7 +4,7 @@
 #
 #	bash test/check.sh pg-upgrade
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 
 old=15
 old_release=bookworm

@@ -5,7 +5,7 @@
 #	bash test/check.sh portable
 #	bash test/packaging/portable.sh ARCHIVE BINDIR   test an existing archive with one server
 set -eu -o pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
 
 if [ $# = 0 ]; then

@@ -3,7 +3,7 @@
 # options. --soak, as the first argument, makes 200,000 calls with random seeds and faults. The last
 # line is "N passed, N failed".
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
+here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
 . "$here/../../scripts/lib/server.sh"
 
 [ "${1:-}" != --soak ] || set -- --seed random --faults --calls 200000 "${@:2}"

@@ -4,9 +4,8 @@
 #
 #	run.sh SCRIPT [--jobs N]    SCRIPT is a suite in this directory, or bench/citus.py
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 exec </dev/null
-export LC_ALL=C.UTF-8
 
 . scripts/lib/server.sh
 . scripts/lib/packages.sh

@@ -12,7 +12,7 @@
 # counterexample traces (trail.txt). The last line of output is "N passed, N failed", and the exit
 # status is 1 if anything failed. Requires spin and gcc.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 export LC_ALL=C.UTF-8
 
 soak=

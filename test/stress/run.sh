@@ -33,7 +33,7 @@
 # If the test fails, it keeps the server directory, including the client journals, and prints its
 # path.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
+here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
 . "$here/../../scripts/lib/server.sh"
 export PYTHONDONTWRITEBYTECODE=1
 

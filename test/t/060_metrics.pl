@@ -219,7 +219,7 @@ subtest 'the exporter' => sub {
 		\$out,
 		'2>',
 		\$err);
-	my $http = HTTP::Tiny->new(timeout => 10);
+	my $http = HTTP::Tiny->new(timeout => 10, map { $_ => undef } qw(proxy http_proxy https_proxy));
 	my $page = '';
 	my $scraped = poll_until(
 		'the exporter responds',

@@ -2,9 +2,9 @@
 # Runs jobq-run's Go tests against a temporary server. Arguments such as "-run TLS" are passed to go
 # test. The last line of output is "N passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
-export LC_ALL=C.UTF-8 CGO_ENABLED=0
+export CGO_ENABLED=0
 
 . scripts/lib/server.sh
 . scripts/lib/checks.sh

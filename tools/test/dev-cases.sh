@@ -5,7 +5,7 @@
 #	dev-cases.sh defaults    use the default server directory under HOME
 # shellcheck disable=SC2016 # for other shells
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . test/lib/blocks.sh

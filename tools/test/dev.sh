@@ -2,7 +2,7 @@
 # The "dev" suite, which tests tools/jobq-dev. When started as root, it runs dev-cases.sh both as
 # root and as an ordinary user. Each run uses a copy of the checkout that no other user can read.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 jobq_tmp

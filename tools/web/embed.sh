@@ -1,7 +1,7 @@
 #!/bin/sh
 # Prints each dashboard file's name and bytes as a C initializer, for jobq-web and the extension.
 set -eu
-cd "$(dirname "$0")"
+CDPATH='' cd "$(dirname "$0")"
 export LC_ALL=C
 
 for file in read.sql change.sql page/* vendor/*.js vendor/*.css; do

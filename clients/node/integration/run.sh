@@ -2,9 +2,8 @@
 # Builds applications against the packed Node.js library with Next.js and esbuild, and runs them.
 # The code comes from the manual's pages on Next.js, NestJS and deploying workers.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
-export LC_ALL=C.UTF-8
 
 bash scripts/install-deps.sh node || exit 1
 if ! printf '%s\n' v20.9 "$(node --version)" | sort -C -V; then

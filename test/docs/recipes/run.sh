@@ -3,7 +3,7 @@
 # application, using Debian's packages and a non-superuser role. The last line of output is "N
 # passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . test/docs/recipes/block.sh

@@ -5,9 +5,9 @@
 #	test/fuzz/cron/run.sh              use the default seed
 #	test/fuzz/cron/run.sh --seed 42    generate different random expressions
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
-export LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1
+export PYTHONDONTWRITEBYTECODE=1
 
 . scripts/lib/server.sh
 "$PYTHON" -c 'import croniter, psycopg2' 2>/dev/null ||

@@ -2,7 +2,7 @@
 # Tests jobq-run against pinned versions of third-party programs, which this script installs.
 # Arguments are passed to pytest. The last line of output is "N passed, N failed".
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh
@@ -13,7 +13,7 @@ install_venv "$cache-python" tools/run/integration/requirements.txt &&
 	install_npm "$cache-node" tools/run/integration &&
 	install_jar "$CLASSPATH" tools/run/integration/java.lock || exit 1
 export PATH=$cache-python/bin:$PATH:/usr/sbin PYTHONPYCACHEPREFIX=$cache-python/compiled
-unset PYTHONDONTWRITEBYTECODE DATABASE_URL JOBQ_SECRET
+unset PYTHONDONTWRITEBYTECODE JOBQ_SECRET
 
 jobq_start fsync=off
 jobq_sql 'CREATE EXTENSION jobq' || exit 1

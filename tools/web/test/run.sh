@@ -6,9 +6,9 @@
 #	bash tools/web/test/run.sh -k pause                   tests with "pause" in their name
 #	PICTURES=DIR bash tools/web/test/run.sh -k pictures   saves a screenshot of each screen in DIR
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
-export LC_ALL=C.UTF-8 TZ=UTC
+export TZ=UTC
 
 bash scripts/install-deps.sh dashboard || exit 1
 . scripts/lib/server.sh

@@ -4,7 +4,7 @@
 #
 # Pass --oldest as the first argument to use the Celery version in requirements-oldest.txt.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . clients/python/integration/celery/install.sh

@@ -5,7 +5,7 @@
 # Python 3.11 uses Django 5.2 with the django-tasks package, and later versions use Django 6. With
 # Python 3.11, the tests are repeated on Python 3.12 from conda-forge if micromamba is available.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh

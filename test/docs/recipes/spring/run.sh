@@ -6,7 +6,7 @@
 #
 # To check that the tests catch a bug, pass a modified copy of the page as PAGE.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh

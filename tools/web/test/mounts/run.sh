@@ -5,9 +5,8 @@
 #	bash tools/web/test/mounts/run.sh                          all tests
 #	bash tools/web/test/mounts/run.sh -k 'django and origin'   selects by mount and test name
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/../../../.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.."
 exec </dev/null
-export LC_ALL=C.UTF-8
 here=tools/web/test/mounts
 
 bash scripts/install-deps.sh mounts
