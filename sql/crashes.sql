@@ -45,7 +45,7 @@ CREATE PROCEDURE crash(queue text, times int DEFAULT 1, worker text DEFAULT 'w',
 	LANGUAGE plpgsql AS $$
 BEGIN
 	FOR n IN 1 .. times LOOP
-		PERFORM take(queue, 100, batch, worker);
+		PERFORM take(queue, 100, batch, nullif(worker, ''));
 		COMMIT;
 		PERFORM jobq.end_leases(worker, queue);
 		COMMIT;
@@ -158,6 +158,15 @@ SELECT * FROM q;
 -- If max_attempts is changed while a job is dead, the job has exactly that limit after a redrive.
 SELECT jobq.alter_job(:a, max_attempts => 12), jobq.redrive('q');
 SELECT * FROM q;
+
+-- A client that has no worker name and never acks gets the job five times, despite max_attempts.
+-- The error explains why. With on_crash => 'fail', the client gets the job twice.
+CALL anew('max_attempts => 2');
+SELECT jobq.enqueue('q', '"default"') > 0 AS job;
+CALL crash('q', 6, worker => '');
+SELECT jobq.alter_queue('q', on_crash => 'fail'), jobq.enqueue('q', '"fail"') > 0 AS job;
+CALL crash('q', 6, worker => '');
+SELECT payload, attempt, reason, last_error FROM jobq.dead_letters ORDER BY job_id;
 
 -- A job with max_attempts => 1 is not retried after a crash. With on_crash => 'fail', every crash
 -- uses an attempt.

@@ -24,15 +24,10 @@
 #include "jobs/claims/crash.h"
 #include "transaction/xact.h"
 
-static const char *
-quote_worker_name(const text *worker)
-{
-	return worker ? psprintf("\"%s\"", text_to_cstring(worker)) : "unknown";
-}
-
 /*
  * Build the error text for a job that has reached the crash limit. The first line is constant, so
- * that all such jobs are grouped under the same error kind.
+ * that all such jobs are grouped under the same error kind. The text must also make sense to
+ * someone who dequeued the job by hand and only let its lease expire.
  */
 static text *
 build_crash_limit_error(int64 job_id, const JobAttempt *attempt, const text *cause)
@@ -40,14 +35,18 @@ build_crash_limit_error(int64 job_id, const JobAttempt *attempt, const text *cau
 	Snapshot snapshot = store_get_snapshot();
 	LastFailure previous;
 	bool found = store_failure_find_last(snapshot, job_id, &previous);
+	const char *workers = "";
 
 	store_release_snapshot(snapshot);
+	if (found && previous.lease.worker && attempt->worker)
+		workers =
+			psprintf(" The last two workers, \"%s\" and \"%s\", were running no other"
+					 " suspected poison jobs.",
+					 text_to_cstring(previous.lease.worker), text_to_cstring(attempt->worker));
 	return cstring_to_text(
-		psprintf("probable poison job: its worker crashed %d times in a row\n"
-				 "The last two workers, %s and %s, were running no other suspected poison jobs."
-				 " Last crash: %s.",
-				 JOBQ_MAX_CRASHES, quote_worker_name(found ? previous.lease.worker : NULL),
-				 quote_worker_name(attempt->worker), text_to_cstring(cause)));
+		psprintf("probable poison job: its lease expired or its worker crashed %d times in a row\n"
+				 "Last crash: %s.%s To count crashes toward max_attempts, set on_crash to 'fail'.",
+				 JOBQ_MAX_CRASHES, text_to_cstring(cause), workers));
 }
 
 /*
