@@ -53,6 +53,12 @@ jobs:
           go-version: '1.26' # upgrade together with golangci-lint in scripts/lint/lint.sh
           check-latest: true
           cache: false
+      # Debian 12's Node.js 18 would skip the bundlers suite and part of lint.
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: '20'
+      # Its Python 3.11 would skip Django 6, unless micromamba can install a newer Python.
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
       - run: git config --global --add safe.directory "$PWD"
       - run: bash test/check.sh more spin
 
@@ -73,6 +79,8 @@ jobs:
 
   citus:
     runs-on: ubuntu-latest
+    # This job has never run, so a failure doesn't block a release.
+    continue-on-error: ${{ github.workflow == 'release' }}
     timeout-minutes: 30
     container:
       image: citusdata/citus:13.2.0 # the postgres image, plus Citus's own packages
