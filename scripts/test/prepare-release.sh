@@ -1,6 +1,7 @@
 #!/bin/bash
-# Prepares a series of releases in a scratch repository, so that we notice when an edit breaks
-# scripts/release/prepare.py. The dist suite builds and installs a release.
+# Prepares a series of releases in a scratch repository, and publishes some to a fake GitHub, so
+# that we notice when an edit breaks prepare.py or publish.sh in scripts/release. The dist suite
+# builds and installs a release.
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
@@ -41,6 +42,68 @@ releases()
 		! git grep -E "published yet|n't published|npm pack|install \"[./]" -- README.md doc 'clients/*/README.md'
 }
 
+export FAKE_GITHUB=$JOBQ_TMP/github
+files=$FAKE_GITHUB/files
+
+remote()
+{
+	git -C "$FAKE_GITHUB/repo.git" -c user.name=test -c user.email=test@example.org "$@"
+}
+
+# new_github VERSION: starts over with files to publish, and a GitHub that has only the pushed tag.
+new_github()
+{
+	local image
+	tag=v$1
+	rm -rf "$FAKE_GITHUB" && mkdir -p "$FAKE_GITHUB/bin" "$files"
+	install scripts/test/fake-publishing.sh "$FAKE_GITHUB/bin/gh"
+	ln -s gh "$FAKE_GITHUB/bin/docker"
+	git clone -q --bare --no-tags . "$FAKE_GITHUB/repo.git" && remote tag -m "$tag" "$tag"
+	git config remote.origin.url "$FAKE_GITHUB/repo.git"
+	echo source >"$files/jobq.zip"
+	for image in pg18{,-extension}; do
+		echo "Loaded image: jobq:$image" | tee "$files/jobq-image-$image"-{amd64,arm64}.tar >/dev/null
+	done
+}
+
+publish()
+{
+	PATH=$FAKE_GITHUB/bin:$PATH IMAGE_REGISTRY=localhost GITHUB_ACTOR=owner GH_TOKEN=secret \
+		GH_REPO=owner/jobq bash scripts/release/publish.sh "$files"
+}
+
+# Publishes the release, and checks its files, its images and the Go module's tag.
+publishes()
+{
+	local image call
+	publish && grep -qx published "$FAKE_GITHUB/state" && diff -r "$files" "$FAKE_GITHUB/assets" &&
+		[ "$(env -C "$files" sha256sum --check SHA256SUMS 2>&1 | wc -l)" = 5 ] &&
+		[ "$(remote rev-parse "clients/go/$tag")" = "$(git rev-parse HEAD)" ] || return 1
+	for image in jobq:pg18{,-extension}; do
+		for call in "push $image"-{amd64,arm64} "manifest create --amend $image $image-amd64 $image-arm64" \
+			"manifest push $image"; do
+			grep -xF "docker $call" "$FAKE_GITHUB/log" || return 1
+		done
+	done
+}
+
+# resumes CALL...: makes each call fail in a run of its own, and then publishes the release.
+resumes()
+{
+	local call
+	for call; do
+		FAKE_FAILURE=$call refuses 'connection reset' publish || return 1
+	done
+	publishes
+}
+
+# only_reads COMMAND...: checks that the command succeeds without changing anything on GitHub.
+only_reads()
+{
+	: >"$FAKE_GITHUB/log"
+	"$@" && ! grep -vE '^gh release (list|view) ' "$FAKE_GITHUB/log"
+}
+
 check 'an invalid URL is refused' refuses 'URL must' prepare git@example.org:jobq a@example.org 1.90.0-rc1
 check 'an invalid contact is refused' refuses 'contact must' prepare $RELEASE_URL nobody 1.90.0-rc1
 check 'an invalid version is refused' refuses 'version must' prepare $RELEASE_URL a@example.org v1.90
@@ -57,6 +120,9 @@ GIT_AUTHOR_NAME='' check 'a late error undoes the edits' \
 
 check 'a candidate' releases $RELEASE_URL typo@example.org 1.90.0-rc1
 check 'the same candidate with another contact' releases $RELEASE_URL 'A. Name <a@example.org>' 1.90.0-rc1
+new_github 1.90.0-rc1
+check 'the candidate is published' publishes
+check 'it is marked as a prerelease' grep -q -e --prerelease "$FAKE_GITHUB/log"
 git tag v1.90.0-rc1
 check 'a tagged version is refused' refuses 'already tagged' prepare $RELEASE_URL a@example.org 1.90.0-rc1
 check 'the wrong tag is not released' \
@@ -68,6 +134,20 @@ check 'a second candidate, in another repository' releases $MOVED a@example.org 
 check 'nothing refers to the old repository' test -z "$(git grep -lF "${RELEASE_URL#https://}" ':!test/lib/release.sh')"
 check 'a final release' releases $MOVED a@example.org 1.90.0
 check 'an older version is refused' refuses 'older than' prepare $MOVED a@example.org 1.90.0-rc3
+
+new_github 1.90.0
+check 'the final release is published' publishes
+check 'it is not marked as a prerelease' test "$(grep -c -e --prerelease "$FAKE_GITHUB/log")" = 0
+check 'publishing it again changes nothing' only_reads publish
+rm "$FAKE_GITHUB"/assets/*
+check 'a release that was published without files is refused' only_reads refuses 'without its files' publish
+new_github 1.90.0
+check 'publishing resumes after a failure at each step' \
+	resumes 'docker manifest push' 'gh release '{create,list,upload,edit} 'gh api'
+for name in clients/go/v1.90.0 v1.90.0; do
+	new_github 1.90.0 && remote update-ref "refs/tags/$name" HEAD~
+	check "nothing is published if $name points to another commit" only_reads refuses "tag $name points to" publish
+done
 
 # A change to SQL bumps the version ahead of the release, whose number may turn out differently.
 prepare $MOVED a@example.org 1.91.0 >/dev/null && sed -i '$d' src/sql/releases.txt

@@ -41,6 +41,7 @@ cmp "$work/package/LICENSE" LICENSE
 grep -qF "$RELEASE_URL" "$work/package/package.json"
 unzip -p "$out"/jobq_client-*.whl '*/LICENSE' | cmp - LICENSE
 unzip -p "$out"/jobq_client-*.whl '*/METADATA' >"$work/METADATA"
+grep -qxF 'License-Expression: PostgreSQL' "$work/METADATA"
 grep -qxF "Project-URL: Source, $RELEASE_URL" "$work/METADATA"
 ! grep -P '\]\((?!https:)' "$work/METADATA" "$work/package/README.md" || jobq_die 'these links are dead'
 
@@ -50,40 +51,18 @@ quiet bash test/packaging/chroot.sh -w -g -p 17 "cp -a /jobq /var/tmp && cd /var
 tar -xf "$work/debs.tar" -C "$out"
 
 echo '== publishing'
-mkdir "$work/bin"
-# Stub out gh with a script that logs its arguments and creates the requested tag in our clone.
-cat >"$work/bin/gh" <<END
-#!/bin/bash
-echo "\$*" >>$work/gh.log
-[ "\$1" != api ] || git -C $work/clone update-ref "\${4#ref=}" "\${6#sha=}"
-END
-# Stub out docker too. Each fake image file contains the output that "docker load" should print.
-cat >"$work/bin/docker" <<END
-#!/bin/bash
-echo "\$*" >>$work/docker.log
-[ "\$1" != load ] || cat "\$4"
-END
-chmod +x "$work"/bin/{gh,docker}
-for tag in pg18{,-extension}; do
-	echo "Loaded image: jobq:$tag" | tee "$out/jobq-image-$tag"-{amd64,arm64}.tar >/dev/null
-done
-PATH=$work/bin:$PATH IMAGE_REGISTRY=localhost GITHUB_ACTOR=owner GH_TOKEN=secret GH_REPO=owner/jobq \
+mkdir -p "$work/github/bin"
+install "$work/clone/scripts/test/fake-publishing.sh" "$work/github/bin/gh"
+git -C "$work/clone" tag "v$version"
+git clone -q --bare "$work/clone" "$work/github/repo.git"
+git -C "$work/clone" remote add origin "$work/github/repo.git"
+PATH=$work/github/bin:$PATH FAKE_GITHUB=$work/github GH_REPO=owner/jobq \
 	bash "$work/clone/scripts/release/publish.sh" "$out"
-for image in jobq:pg18{,-extension}; do
-	for call in "push $image"-{amd64,arm64} "manifest create $image $image-amd64 $image-arm64" \
-		"manifest push $image"; do
-		grep -qxF "$call" "$work/docker.log" || jobq_die "publish.sh did not run: docker $call"
-	done
-done
-(cd "$out" && sha256sum --quiet --check SHA256SUMS && rm jobq-image-* && sed -i /jobq-image-/d SHA256SUMS)
-grep -q "^release create v$version .* SHA256SUMS" "$work/gh.log" || jobq_die "unexpected gh calls: $(cat "$work/gh.log")"
-[ "$(grep -c -e --prerelease "$work/gh.log")" = "$(grep -c -e - <<<"$version")" ] ||
-	jobq_die '--prerelease must be passed for release candidates, and only for those'
 
 echo '== Go module'
 # Fetch the module by the tag that publish.sh created. Go's download cache can serve as a proxy.
 quiet env -C "$work" GOMODCACHE="$work/modules" GOFLAGS=-modcacherw GOPRIVATE="${RELEASE_URL#https://}" \
-	GIT_ALLOW_PROTOCOL=file:https GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.$work/clone.insteadOf" \
+	GIT_ALLOW_PROTOCOL=file:https GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.$work/github/repo.git.insteadOf" \
 	GIT_CONFIG_VALUE_0="$RELEASE_URL" go mod download "$module@v$version"
 cp -r "$work/modules/cache/download" "$download/go-proxy"
 [ -z "$keep" ] || cp "$out"/* "$keep"
