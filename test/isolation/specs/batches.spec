@@ -2,12 +2,25 @@
 
 # Job m is the only member of the open batch "batch", and n is the only member of the closed batch
 # "closed".
-setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('back'); }
-setup { SELECT jobq.open_batch('back', '"batch"') > 0, jobq.open_batch('back', '"closed"') > 0; }
 setup
 {
-	SELECT jobq.enqueue('q', '"m"', batch => id('batch')) > 0,
-		jobq.enqueue('q', '"n"', batch => id('closed')) > 0, jobq.close_batch(id('closed'));
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', max_attempts => 1), jobq.create_queue('back');
+	END $$;
+}
+setup
+{
+	DO $$ BEGIN
+		PERFORM jobq.open_batch('back', '"batch"'), jobq.open_batch('back', '"closed"');
+	END $$;
+}
+setup
+{
+	DO $$ BEGIN
+		PERFORM jobq.enqueue('q', '"m"', batch => id('batch')),
+			jobq.enqueue('q', '"n"', batch => id('closed'));
+		ASSERT jobq.close_batch(id('closed'));
+	END $$;
 }
 setup { DO $$ BEGIN PERFORM take(), take(); END $$; }
 teardown { CALL clean_up(); }

@@ -10,11 +10,19 @@ setup
 }
 setup
 {
-	SELECT jobq.enqueue('q', '"job"',
-		batch => jobq.open_batch('other', '"inner"',
-			batch => jobq.open_batch('other', '"outer"'))) > 0 AS job;
+	DO $$ BEGIN
+		PERFORM jobq.enqueue('q', '"job"',
+			batch => jobq.open_batch('other', '"inner"',
+				batch => jobq.open_batch('other', '"outer"')));
+	END $$;
 }
-setup { SELECT spawn(job_id, token, 'old'), jobq.fail(job_id, token, 'broken') FROM jobq.dequeue('q'); }
+setup
+{
+	DO $$ BEGIN
+		ASSERT (SELECT (spawn(job_id, token, 'old'), jobq.fail(job_id, token, 'broken')) = (1, 'dead')
+			FROM jobq.dequeue('q'));
+	END $$;
+}
 teardown { CALL clean_up(); DROP FUNCTION spawn; }
 
 session s1

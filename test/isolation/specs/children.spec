@@ -8,9 +8,9 @@ setup
 			jsonb_build_array(jsonb_build_object('queue', 'kids', 'payload', 'child')))
 		FROM taken WHERE job = 'parent' $$;
 }
-setup { SELECT jobq.enqueue('q', '"parent"') > 0 AS job; }
-setup { SELECT take(); }
-setup { SELECT cardinality(spawned('first')); }
+setup { DO $$ BEGIN PERFORM jobq.enqueue('q', '"parent"'); END $$; }
+setup { DO $$ BEGIN ASSERT take() = 'parent'; END $$; }
+setup { DO $$ BEGIN ASSERT cardinality(spawned('first')) = 1; END $$; }
 teardown { CALL clean_up(); DROP FUNCTION spawned; }
 
 session parent

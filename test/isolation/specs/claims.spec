@@ -2,8 +2,10 @@
 
 setup
 {
-	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
-	SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4]');
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
+		PERFORM jobq.enqueue_many('q', '[1, 2, 3, 4]');
+	END $$;
 }
 teardown { CALL clean_up(); }
 

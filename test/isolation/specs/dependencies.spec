@@ -4,8 +4,13 @@
 
 # Jobs a and b are active under separate leases. Jobs "wait", "cancel" and "run" depend on both, and
 # are named after their after_dead policies. Job "below" depends on "cancel".
-setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
-setup { SELECT count(*) FROM jobq.enqueue_many('q', '["a", "b"]'); }
+setup
+{
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
+	END $$;
+}
+setup { DO $$ BEGIN PERFORM jobq.enqueue_many('q', '["a", "b"]'); END $$; }
 setup
 {
 	SELECT count(*) FROM (

@@ -3,10 +3,15 @@
 # cannot detect.
 
 setup { CREATE EXTENSION IF NOT EXISTS jobq; }
-setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
-setup { SELECT count(*) FROM jobq.enqueue_many('q', '["first", "x"]'); }
+setup
+{
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
+	END $$;
+}
+setup { DO $$ BEGIN PERFORM jobq.enqueue_many('q', '["first", "x"]'); END $$; }
 # Complete one job first, so that the server caches that the queue has no dependents.
-setup { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
+setup { DO $$ BEGIN ASSERT (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')); END $$; }
 setup { CREATE TABLE hand AS SELECT job_id, token FROM jobq.dequeue('q', 1, '1 h'); }
 teardown
 {

@@ -16,9 +16,11 @@ setup
 setup
 {
 	INSERT INTO held VALUES ('batch', jobq.open_batch('other', name => 'batch'));
-	SELECT count(jobq.enqueue('q', name => n))
-		FROM unnest(ARRAY['a', 'b'] || ARRAY(SELECT generate_series(100, 699)::text)) n;
-	SELECT jobq.enqueue('q', name => 'member', batch => (ids('batch'))[1]) > 0 AS member;
+	DO $$ BEGIN
+		PERFORM jobq.enqueue('q', name => n)
+			FROM unnest(ARRAY['a', 'b'] || ARRAY(SELECT generate_series(100, 699)::text)) n;
+		PERFORM jobq.enqueue('q', name => 'member', batch => (ids('batch'))[1]);
+	END $$;
 }
 setup { INSERT INTO held SELECT name, job_id, token FROM jobq.dequeue('q', 1000, '1 h'); }
 # Get the queue's first dependent out of the way, because it waits for every commit that finishes a

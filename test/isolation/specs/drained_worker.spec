@@ -1,7 +1,13 @@
 # dequeue() racing with drain_worker() and undrain_worker().
 
-setup { SELECT jobq.create_queue('q'); }
-teardown { SELECT jobq.drop_queue('q', force => true); SELECT jobq.undrain_worker('leaves') IS NOT NULL AS done; }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$; }
+teardown
+{
+	DO $$ BEGIN
+		PERFORM jobq.drop_queue('q', force => true);
+		PERFORM jobq.undrain_worker('leaves');
+	END $$;
+}
 
 session worker
 step takes     { SELECT payload FROM jobq.dequeue('q', worker => 'leaves'); }

@@ -1,8 +1,8 @@
 # A migration locks one of jobq's tables and then drops a queue, while a commit that enqueued to the
 # queue is waiting for that table. The drop reports a deadlock instead of hanging.
 
-setup { SELECT jobq.create_queue('q'); }
-teardown { SELECT jobq.drop_queue('q', force => true); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$; }
+teardown { DO $$ BEGIN PERFORM jobq.drop_queue('q', force => true); END $$; }
 
 session s1
 step begin1  { BEGIN; }

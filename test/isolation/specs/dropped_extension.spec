@@ -3,8 +3,10 @@
 setup
 {
 	CREATE EXTENSION IF NOT EXISTS jobq;
-	SELECT jobq.create_queue('q');
-	SELECT jobq.enqueue('q');
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q');
+		ASSERT jobq.enqueue('q') = 256;
+	END $$;
 }
 
 teardown

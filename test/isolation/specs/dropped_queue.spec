@@ -1,6 +1,6 @@
 # A queue is dropped while another transaction enqueues a job that depends on jobs in that queue.
 
-setup { SELECT jobq.create_queue('old'), jobq.create_queue('q'); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('old'), jobq.create_queue('q'); END $$; }
 setup { CREATE TABLE ids AS SELECT array_agg(job_id) AS ids FROM jobq.enqueue_many('old', '[1, 2]'); }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE ids; }
 

@@ -1,7 +1,7 @@
 # end_leases() racing with a completion by a worker that is actually still alive.
 
 setup { SELECT jobq.create_queue('q', lease => '2 h'); CREATE TABLE hand (job int, job_id bigint, token bigint); }
-setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
+setup { DO $$ BEGIN PERFORM jobq.enqueue_many('q', '[1, 2]'); END $$; }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1

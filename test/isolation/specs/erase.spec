@@ -1,8 +1,13 @@
 # Deleting a job keeps its result for a dependent that has not committed yet, or that is added
 # before the deletion commits. Neither session waits for the other.
 
-setup { SELECT jobq.create_queue('q'), jobq.create_queue('other'); }
-setup { SELECT jobq.enqueue('other', '"early"', after => ARRAY[jobq.enqueue('q', '"a"')]) > 0; }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q'), jobq.create_queue('other'); END $$; }
+setup
+{
+	DO $$ BEGIN
+		PERFORM jobq.enqueue('other', '"early"', after => ARRAY[jobq.enqueue('q', '"a"')]);
+	END $$;
+}
 teardown { CALL clean_up(); }
 
 session s1

@@ -1,7 +1,7 @@
 # A failed enqueue must not leave its dependencies in the session. Otherwise the session's next
 # commit would recheck them, and fail if one has been deleted in the meantime.
 
-setup { SELECT jobq.create_queue('first'), jobq.create_queue('q'); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('first'), jobq.create_queue('q'); END $$; }
 setup { CREATE TABLE dependency AS SELECT jobq.enqueue('first') AS id; }
 
 session s1

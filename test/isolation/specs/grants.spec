@@ -6,8 +6,10 @@ setup
 	SELECT count(*) FROM (SELECT jobq.create_queue(n) FROM unnest(ARRAY['a', 'b', 'c']) n) s;
 	CREATE ROLE regress_jobq_worker;
 	CREATE ROLE regress_jobq_other;
-	SELECT jobq.grant_queue('a', 'regress_jobq_worker', ARRAY['consume']),
-		jobq.grant_queue('b', 'regress_jobq_other', ARRAY['consume']);
+	DO $$ BEGIN
+		PERFORM jobq.grant_queue('a', 'regress_jobq_worker', ARRAY['consume']),
+			jobq.grant_queue('b', 'regress_jobq_other', ARRAY['consume']);
+	END $$;
 }
 teardown
 {

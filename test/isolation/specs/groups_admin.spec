@@ -7,7 +7,7 @@ setup
 	CREATE VIEW in_line AS SELECT payload #>> ARRAY[]::text[] AS job, state, attempt
 		FROM jobq.jobs WHERE group_key IS NOT NULL AND group_seq IS NOT NULL ORDER BY group_key, group_seq;
 }
-setup { SELECT put('a1 a2 b1'); }
+setup { DO $$ BEGIN PERFORM put('a1 a2 b1'); END $$; }
 teardown { CALL clean_up(); DROP VIEW in_line; DO $$ BEGIN PERFORM jobq.undrain_worker('w'); END $$; }
 
 session s1

@@ -8,8 +8,8 @@ setup
 	CREATE VIEW in_line AS SELECT payload #>> ARRAY[]::text[] AS job, state, attempt
 		FROM jobq.jobs WHERE group_key IS NOT NULL AND state IN ('ready', 'active') ORDER BY group_key, group_seq;
 }
-setup { SELECT jobq.alter_queue('q', backoff_base => '0'); }
-setup { SELECT put('a1 a2 a3'); }
+setup { DO $$ BEGIN PERFORM jobq.alter_queue('q', backoff_base => '0'); END $$; }
+setup { DO $$ BEGIN PERFORM put('a1 a2 a3'); END $$; }
 teardown { SELECT jobq.test_clock('0'); CALL clean_up(); DROP VIEW in_line; }
 
 session s1

@@ -8,8 +8,8 @@ setup
 	CREATE VIEW in_line AS SELECT payload #>> ARRAY[]::text[] AS job, state, attempt
 		FROM jobq.jobs WHERE group_key IS NOT NULL AND group_seq IS NOT NULL ORDER BY group_key, group_seq;
 }
-setup { SELECT put('a1'); }
-setup { SELECT take(); }
+setup { DO $$ BEGIN PERFORM put('a1'); END $$; }
+setup { DO $$ BEGIN ASSERT take() = 'a1'; END $$; }
 teardown { CALL clean_up(); DROP VIEW in_line; }
 
 session s1

@@ -8,7 +8,7 @@ setup
 	CREATE VIEW in_line AS SELECT payload #>> ARRAY[]::text[] AS job, state, attempt
 		FROM jobq.jobs WHERE group_key IS NOT NULL AND state IN ('ready', 'active') ORDER BY group_key, group_seq;
 }
-setup { SELECT put('a1 a2 b1'); }
+setup { DO $$ BEGIN PERFORM put('a1 a2 b1'); END $$; }
 teardown { CALL clean_up(); DROP VIEW in_line; }
 
 session s1

@@ -3,8 +3,10 @@
 
 setup
 {
-	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
-	SELECT count(*) FROM jobq.enqueue_many('q', '["a1", "a2"]', group_keys => ARRAY['a', 'a']);
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
+		PERFORM jobq.enqueue_many('q', '["a1", "a2"]', group_keys => ARRAY['a', 'a']);
+	END $$;
 }
 teardown { CALL clean_up(); }
 

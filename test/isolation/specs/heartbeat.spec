@@ -5,7 +5,7 @@ setup
 	SELECT jobq.create_queue('q', lease => '10 min', backoff => 'fixed', backoff_base => '1 h');
 	CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint);
 }
-setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
+setup { DO $$ BEGIN PERFORM jobq.enqueue_many('q', '[1, 2]'); END $$; }
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 2); }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; DELETE FROM jobq_internal.resource_fence; }
 

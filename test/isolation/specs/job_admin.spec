@@ -1,6 +1,6 @@
 # Cancelling, altering, deleting and redriving jobs that another session has locked.
 
-setup { SELECT jobq.create_queue('q', max_attempts => 1); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q', max_attempts => 1); END $$; }
 setup { CREATE TABLE ids AS SELECT ord AS n, job_id AS id FROM jobq.enqueue_many('q', '[1, 2, 3]'); }
 teardown { CALL clean_up(); DROP TABLE ids; }
 

@@ -6,12 +6,14 @@ setup
 	SELECT jobq.create_queue('q', max_attempts => 2), jobq.create_queue('d', max_attempts => 1);
 	CREATE TABLE hand (queue text, job_id bigint, token bigint);
 }
-setup { SELECT count(jobq.enqueue(q)) FROM unnest(ARRAY['q', 'd']) q; }
+setup { DO $$ BEGIN PERFORM jobq.enqueue(q) FROM unnest(ARRAY['q', 'd']) q; END $$; }
 # The first of these jobs blocks its group when it dies.
 setup
 {
-	SELECT count(*) FROM jobq.enqueue_many('d', '["first", "second"]',
-		group_keys => ARRAY['g', 'g'], priority => 2000);
+	DO $$ BEGIN
+		PERFORM jobq.enqueue_many('d', '["first", "second"]',
+			group_keys => ARRAY['g', 'g'], priority => 2000);
+	END $$;
 }
 setup { INSERT INTO hand SELECT 'q', job_id, token FROM jobq.dequeue('q', lease => '1 ms'); }
 setup { INSERT INTO hand SELECT coalesce(group_key, 'd'), job_id, token FROM jobq.dequeue('d', 2, lease => '1 ms'); }

@@ -1,7 +1,7 @@
 # Manually locked or deleted rows: unaffected work continues, and nothing hangs.
 
 setup { SELECT jobq.create_queue('q'); CREATE TABLE hand (n int, job_id bigint, token bigint); }
-setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]'); }
+setup { DO $$ BEGIN PERFORM jobq.enqueue_many('q', '[1, 2, 3]'); END $$; }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1

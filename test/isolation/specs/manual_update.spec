@@ -2,7 +2,7 @@
 # call must act on the updated row and leave no stray rows behind.
 
 setup { SELECT jobq.create_queue('q', max_attempts => 1); CREATE TABLE hand (job_id bigint, token bigint); }
-setup { SELECT jobq.enqueue('q', '"old"', unique_key => 'k') > 0 AS job; }
+setup { DO $$ BEGIN PERFORM jobq.enqueue('q', '"old"', unique_key => 'k'); END $$; }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1

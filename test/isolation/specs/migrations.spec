@@ -1,8 +1,11 @@
 # Two migrations grant privileges and set dead-letter queues in opposite orders. They run one after
 # the other instead of deadlocking.
 
-setup { SELECT count(jobq.create_queue(name)) FROM unnest(ARRAY['b', 'dead']) name; }
-teardown { SELECT count(jobq.drop_queue(name)) FROM unnest(ARRAY['a', 'b', 'dead']) name; }
+setup { DO $$ BEGIN PERFORM jobq.create_queue(name) FROM unnest(ARRAY['b', 'dead']) name; END $$; }
+teardown
+{
+	DO $$ BEGIN PERFORM jobq.drop_queue(name) FROM unnest(ARRAY['a', 'b', 'dead']) name; END $$;
+}
 
 session s1
 setup        { BEGIN; }

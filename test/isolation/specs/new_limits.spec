@@ -3,9 +3,11 @@
 
 setup
 {
-	SELECT jobq.create_queue('a', lease => '1 h');
-	SELECT jobq.create_queue('b', lease => '1 h', concurrency => 1, limit_name => 'api');
-	SELECT count(jobq.enqueue(q, to_jsonb(q || n))) FROM unnest(ARRAY['a', 'b']) q, generate_series(1, 2) n;
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('a', lease => '1 h');
+		PERFORM jobq.create_queue('b', lease => '1 h', concurrency => 1, limit_name => 'api');
+		PERFORM jobq.enqueue(q, to_jsonb(q || n)) FROM unnest(ARRAY['a', 'b']) q, generate_series(1, 2) n;
+	END $$;
 }
 teardown { CALL clean_up(); }
 

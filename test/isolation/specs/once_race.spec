@@ -2,7 +2,7 @@
 # transaction.
 
 setup { CREATE TABLE tries (first boolean); }
-setup { SELECT 1 FROM jobq.once('old', '1 ms'), pg_sleep(0.01); }
+setup { DO $$ BEGIN PERFORM 1 FROM jobq.once('old', '1 ms'), pg_sleep(0.01); END $$; }
 teardown { DELETE FROM jobq_internal.once_record; DROP TABLE tries; }
 
 session s1

@@ -11,7 +11,7 @@ setup
 	CREATE INDEX own_backlog ON jobq_internal.group_backlog (public.f(job_id));
 	CREATE INDEX own_ready ON jobq_internal.ready (public.f(job_id));
 	CREATE INDEX own_group ON jobq_internal.job_group (public.f(id));
-	SELECT jobq.create_queue('q');
+	DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$;
 }
 teardown
 {

@@ -2,7 +2,7 @@
 # and s3 make their first jobq call here.
 
 setup { CREATE ROLE regress_jobq_admin SUPERUSER; }
-setup { SELECT jobq.create_queue('q'); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$; }
 teardown { DROP ROLE regress_jobq_admin; }
 
 session s1

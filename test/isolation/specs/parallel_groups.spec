@@ -2,8 +2,10 @@
 
 setup
 {
-	SELECT jobq.create_queue('q', lease => '1 h', group_concurrency => 3);
-	SELECT count(put('a' || i)) FROM generate_series(1, 5) i;
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', lease => '1 h', group_concurrency => 3);
+		PERFORM put('a' || i) FROM generate_series(1, 5) i;
+	END $$;
 }
 teardown { CALL clean_up(); }
 

@@ -7,7 +7,7 @@ setup
 	CREATE SEQUENCE the_job MINVALUE 0;
 	CREATE SEQUENCE the_token MINVALUE 0;
 }
-setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
+setup { DO $$ BEGIN PERFORM jobq.enqueue('q', '1'); END $$; }
 teardown
 {
 	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue ORDER BY name;

@@ -1,6 +1,6 @@
 # Creating, altering, purging and dropping queues while other sessions are using them.
 
-setup { SELECT count(*) FROM (SELECT jobq.create_queue(n) FROM unnest(ARRAY['a', 'b', 'c']) n) s; }
+setup { DO $$ BEGIN PERFORM jobq.create_queue(n) FROM unnest(ARRAY['a', 'b', 'c']) n; END $$; }
 setup { CREATE TABLE ids AS SELECT ord AS n, job_id AS id FROM jobq.enqueue_many('a', '[1, 2, 3]'); }
 teardown { CALL clean_up(); DROP TABLE ids; }
 

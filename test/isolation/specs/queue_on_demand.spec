@@ -5,7 +5,7 @@ setup {
 	GRANT USAGE ON SCHEMA jobq TO regress_jobq_app;
 	GRANT EXECUTE ON FUNCTION jobq.create_queue TO regress_jobq_app;
 	SET LOCAL ROLE regress_jobq_app;
-	SELECT jobq.create_queue('old');
+	DO $$ BEGIN PERFORM jobq.create_queue('old'); END $$;
 }
 teardown {
 	SELECT count(jobq.drop_queue(queue, true)) FROM jobq.queues;

@@ -1,14 +1,22 @@
 # Claims on a rate-limited queue, racing with each other and with cool-downs.
 setup
 {
-	SELECT jobq.create_queue('q', rate_limit => 1, rate_interval => '1 day', rate_burst => 10), jobq.create_queue('g');
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', rate_limit => 1, rate_interval => '1 day', rate_burst => 10);
+		PERFORM jobq.create_queue('g');
+	END $$;
 }
 setup
 {
-	SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]', costs => ARRAY[50, 50]);
-	SELECT count(*) FROM jobq.enqueue_many('g', '[1, 2]', group_keys => ARRAY['a', 'a']);
+	DO $$ BEGIN
+		PERFORM jobq.enqueue_many('q', '[1, 2]', costs => ARRAY[50, 50]);
+		PERFORM jobq.enqueue_many('g', '[1, 2]', group_keys => ARRAY['a', 'a']);
+	END $$;
 }
-teardown { SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue; }
+teardown
+{
+	DO $$ BEGIN PERFORM jobq.drop_queue(name, force => true) FROM jobq_internal.queue; END $$;
+}
 
 session s1
 step begin1  { BEGIN; }

@@ -6,7 +6,7 @@ setup
 	CREATE SCHEMA own AUTHORIZATION regress_jobq_tenant;
 	CREATE FUNCTION own.old(jsonb) RETURNS int RETURN 1;
 	ALTER FUNCTION own.old OWNER TO regress_jobq_tenant;
-	SELECT jobq.create_queue('q');
+	DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$;
 }
 
 session admin

@@ -1,8 +1,13 @@
 # replace and cancel racing with each way that an attempt can finish. The old content never runs
 # again, and the new content is not left pending. Two jobs share the lease.
 
-setup { SELECT jobq.create_queue('q', lease => '1 h'); }
-setup { SELECT count(*) FROM jobq.enqueue_many('q', '["old", "other"]', unique_keys => ARRAY['k', NULL]); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q', lease => '1 h'); END $$; }
+setup
+{
+	DO $$ BEGIN
+		PERFORM jobq.enqueue_many('q', '["old", "other"]', unique_keys => ARRAY['k', NULL]);
+	END $$;
+}
 setup { CREATE TABLE hand AS SELECT job_id, token, payload = '"old"' AS old FROM jobq.dequeue('q', 2, worker => 'w'); }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 

@@ -6,7 +6,7 @@ setup {
 	CREATE ROLE regress_jobq_two SUPERUSER;
 	CREATE ROLE regress_jobq_old SUPERUSER;
 	SET LOCAL ROLE regress_jobq_old;
-	SELECT jobq.create_queue('old');
+	DO $$ BEGIN PERFORM jobq.create_queue('old'); END $$;
 }
 teardown {
 	SELECT count(jobq.drop_queue(queue, true)) FROM jobq.queues;

@@ -1,8 +1,8 @@
 # Concurrent changes to the same schedule name are serialized and result in one schedule. Other
 # names are not blocked.
 
-setup    { SELECT jobq.create_queue('q'); }
-teardown { SELECT jobq.drop_queue('q', force => true); }
+setup    { DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$; }
+teardown { DO $$ BEGIN PERFORM jobq.drop_queue('q', force => true); END $$; }
 
 session s1
 setup         { BEGIN; SAVEPOINT start; }

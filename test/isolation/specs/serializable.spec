@@ -6,7 +6,7 @@ setup
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
 	CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint);
 }
-setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]'); }
+setup { DO $$ BEGIN PERFORM jobq.enqueue_many('q', '[1, 2, 3]'); END $$; }
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 3, '1 h'); }
 teardown
 {

@@ -5,9 +5,11 @@ setup
 {
 	CREATE EXTENSION IF NOT EXISTS jobq;
 	CREATE ROLE regress_jobq_worker;
-	SELECT jobq.create_queue('q', lease => '1 hour');
-	SELECT jobq.grant_queue('q', 'regress_jobq_worker', ARRAY['consume']);
-	SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]');
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', lease => '1 hour');
+		PERFORM jobq.grant_queue('q', 'regress_jobq_worker', ARRAY['consume']);
+		PERFORM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]');
+	END $$;
 }
 teardown
 {

@@ -7,8 +7,10 @@ setup
 }
 setup
 {
-	SELECT count(jobq.enqueue('q', to_jsonb(n), unique_key => CASE n WHEN 12 THEN 'k' END))
-	FROM generate_series(1, 12) n;
+	DO $$ BEGIN
+		PERFORM jobq.enqueue('q', to_jsonb(n), unique_key => CASE n WHEN 12 THEN 'k' END)
+		FROM generate_series(1, 12) n;
+	END $$;
 }
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 12); }
 setup

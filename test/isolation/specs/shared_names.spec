@@ -8,7 +8,7 @@ setup {
 	SET LOCAL ROLE regress_jobq_one;
 	SELECT jobq.create_queue('a', rate_limit => 1);
 	SET LOCAL ROLE regress_jobq_two;
-	SELECT jobq.create_queue('b', rate_limit => 1);
+	DO $$ BEGIN PERFORM jobq.create_queue('b', rate_limit => 1); END $$;
 }
 teardown {
 	SELECT count(jobq.drop_queue(queue, true)) FROM jobq.queues;

@@ -9,8 +9,8 @@ setup
 		FROM (SELECT * FROM taken ORDER BY n DESC LIMIT 1) h,
 			jobq.suspend(h.job_id, h.token, 'go', $1) s $$;
 }
-setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
-setup { SELECT take(); }
+setup { DO $$ BEGIN PERFORM jobq.enqueue('q', '1'); END $$; }
+setup { DO $$ BEGIN ASSERT take() = '1'; END $$; }
 teardown { SELECT jobq.test_clock('0'); CALL clean_up(); DROP FUNCTION id(), suspended; }
 
 session worker

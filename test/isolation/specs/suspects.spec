@@ -1,7 +1,13 @@
 # The suspect quota holds when one worker dequeues on two connections concurrently.
 
 # Both jobs crash three times, so a worker can only hold one of them at a time.
-setup { SELECT jobq.create_queue('q', lease => '1 h'); SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
+setup
+{
+	DO $$ BEGIN
+		PERFORM jobq.create_queue('q', lease => '1 h');
+		PERFORM jobq.enqueue_many('q', '[1, 2]');
+	END $$;
+}
 setup
 {
 	DO $$
@@ -15,7 +21,7 @@ setup
 	END
 	$$;
 }
-teardown { SELECT jobq.drop_queue('q', force => true); }
+teardown { DO $$ BEGIN PERFORM jobq.drop_queue('q', force => true); END $$; }
 
 session s1
 setup          { SET jobq.debug_point = 'suspects-counted'; }

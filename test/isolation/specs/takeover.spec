@@ -5,7 +5,7 @@ setup
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0');
 	CREATE TABLE hand (n serial, job_id bigint, token bigint);
 }
-setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
+setup { DO $$ BEGIN PERFORM jobq.enqueue('q', '1'); END $$; }
 teardown { SELECT jobq.test_clock('0'); SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1

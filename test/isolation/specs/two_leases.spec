@@ -1,7 +1,7 @@
 # Two workers complete the same two leases in opposite orders.
 
 setup { SELECT jobq.create_queue('q'); CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint); }
-setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4]'); }
+setup { DO $$ BEGIN PERFORM jobq.enqueue_many('q', '[1, 2, 3, 4]'); END $$; }
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 2); }
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 2); }
 teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }

@@ -1,7 +1,7 @@
 # _undo_claim() returns false until the claim has finished, because it might still get jobs.
 
-setup { SELECT jobq.create_queue('q', max_attempts => 1); }
-setup { SELECT put('a1 a2 b1'); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q', max_attempts => 1); END $$; }
+setup { DO $$ BEGIN PERFORM put('a1 a2 b1'); END $$; }
 teardown { CALL clean_up(); }
 
 session lost

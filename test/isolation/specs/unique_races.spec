@@ -1,7 +1,7 @@
 # Another transaction takes a unique key between the key lookup and the job's insertion.
 
-setup { SELECT jobq.create_queue('q'); }
-teardown { SELECT jobq.drop_queue('q', force => true); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$; }
+teardown { DO $$ BEGIN PERFORM jobq.drop_queue('q', force => true); END $$; }
 
 session s1
 setup          { SET jobq.debug_point = 'key-looked-at,keys-looked-at'; }

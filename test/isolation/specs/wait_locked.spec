@@ -1,8 +1,8 @@
 # wait() does not report a job as ready while two transactions have it locked.
 
-setup { SELECT jobq.create_queue('q'); }
-setup { SELECT jobq.enqueue('q') > 0 AS put; }
-teardown { SELECT jobq.drop_queue('q', force => true); }
+setup { DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$; }
+setup { DO $$ BEGIN PERFORM jobq.enqueue('q'); END $$; }
+teardown { DO $$ BEGIN PERFORM jobq.drop_queue('q', force => true); END $$; }
 
 session s1
 step lock1   { BEGIN; SELECT attempt FROM jobq_internal.ready FOR KEY SHARE; }
