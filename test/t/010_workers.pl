@@ -381,6 +381,37 @@ subtest 'toggling jobq.enabled' => sub {
 	server_alive_ok($node);
 };
 
+# Unlike a scheduler that never started, one that has exited leaves its state in shared memory.
+subtest 'leases still expire after the scheduler has exited' => sub {
+	$node = jobq_node('exited', conf => $stays . "jobq.test = on\n");
+	sql('CREATE DATABASE app');
+	sql('CREATE EXTENSION jobq', 'app');
+	sql(q{SELECT jobq.create_queue('q', on_crash => 'fail', backoff_base => '0')}, 'app');
+	promotes_ok('app', 'the scheduler runs at first');
+	my $session = JobqSession->new($node, db => 'app');
+	my $id = $session->query(q{SELECT jobq.enqueue('q')});
+	my $claim = sub {
+		$session->query("SELECT job_id, attempt FROM jobq.dequeue('q', lease => '$_[0]')");
+	};
+	is($claim->('1 h'), "$id|1", 'a job is claimed while the scheduler is running');
+
+	# Our session stays open, but no new scheduler can connect.
+	sql('ALTER DATABASE app ALLOW_CONNECTIONS false');
+	sql('SELECT pg_terminate_backend(' . scheduler_pid('app') . ')');
+	leaves_ok('app', 'the scheduler exits');
+
+	$session->query(q{SELECT jobq.test_clock('2 h')});
+	becomes(sub { $claim->('100 ms') eq "$id|2" },
+		'dequeue() reclaims a lease that began before the scheduler exited');
+	becomes(sub { $claim->('1 h') eq "$id|3" },
+		'dequeue() reclaims a lease that began after the scheduler exited');
+	is(scheduler_pid('app'), '', 'no scheduler is running');
+	is($session->query('SELECT * FROM jobq.verify()'), '', 'verify() passes');
+	$session->close;
+	$node->stop;
+	server_alive_ok($node);
+};
+
 subtest 'more queues than jobq.max_queues' => sub {
 	$node = jobq_node('many', conf => $fast . "jobq.max_queues = 2\n");
 	for my $i (1 .. 4)
