@@ -421,6 +421,22 @@ subtest 'one update restores service after a long gap' => sub {
 	server_alive_ok($node);
 	$node->stop;
 };
+subtest 'SQL objects may be one minor release old, but not two' => sub {
+	start_server('age', $distant);
+	sql(q{SELECT jobq.create_queue('q')});
+	my $enqueue_with_version = sub {
+		sql("UPDATE pg_extension SET extversion = '$_[0]' WHERE extname = 'jobq'");
+		return (sqlstate_of($node, q{SELECT jobq.enqueue('q')}))[1];
+	};
+	is($enqueue_with_version->("$major." . ($minor + 2) . '.0'),
+		'', 'the previous minor release is accepted');
+	like(
+		$enqueue_with_version->($next_minor[-1]),
+		qr/55000: .* has version \Q$next_minor[-1]\E, which is too old/,
+		'the minor release before that is rejected');
+	server_alive_ok($node);
+	$node->stop;
+};
 
 SKIP:
 {
