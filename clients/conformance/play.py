@@ -12,7 +12,8 @@ import time
 import psycopg2
 from adapter import Adapter, fits
 from options import OptionCheck, OutboxOptionCheck
-from proxy import Proxy
+from proxy import TERMINATED, Proxy
+from scenarios import NETWORK_FAULTS
 
 from servers import HERE, Database
 
@@ -206,7 +207,7 @@ class Play:
 
     def boot(self, name):
         port = self.port
-        if self.scenario.uses("cut", "lose", "stall", "hold", "withhold", "cancels", "statements"):
+        if self.scenario.uses(*NETWORK_FAULTS, "cancels", "statements"):
             if name not in self.proxies:
                 self.proxies[name] = Proxy(int(self.port))
             port = self.proxies[name].port
@@ -509,7 +510,12 @@ class Play:
         name, text = rest.split(" ", 1)
         self.proxies[name].lose(text)
 
+    def do_terminate(self, rest):
+        """terminate A TEXT: like `lose`, but sends error 57P01 before closing the connection"""
+        name, text = rest.split(" ", 1)
+        self.proxies[name].lose(text, TERMINATED)
+
     def do_lost(self, rest):
-        """lost A: waits until the response selected by `lose` has been dropped"""
+        """lost A: waits until the response selected by `lose` or `terminate` has been dropped"""
         if not self.proxies[rest].wait_lost(self.limit):
             raise Failure("%s sent no statement that matches the lose step" % rest)

@@ -7,6 +7,9 @@ import time
 
 CANCEL, SSL, GSS = 80877102, 80877103, 80877104
 
+# The fields of the ErrorResponse that pg_terminate_backend() and a fast shutdown cause
+TERMINATED = b"SFATAL\0VFATAL\0C57P01\0Mterminating connection due to administrator command\0\0"
+
 
 class Messages:
     """Splits a PostgreSQL protocol stream into (type, whole message) pairs.
@@ -100,6 +103,8 @@ class Link:
             # Disconnect only at ReadyForQuery, when the transaction has finished.
             for kind, _ in messages.feed(data):
                 if kind == b"Z" and self.losing:
+                    if error := self.proxy.error:
+                        self.client.sendall(b"E" + struct.pack("!i", len(error) + 4) + error)
                     self.proxy.has_lost()
                     return
 
@@ -120,6 +125,7 @@ class Proxy:
         self.links = set()
         self.changed = threading.Condition()
         self.text = None  # drop the response to the next statement that contains this
+        self.error = None  # the fields of an ErrorResponse to send in its place
         self.lost = False
         self.withheld = None  # responses selected by this text wait for `delivering`
         self.statements = []  # every statement that the worker has executed
@@ -176,9 +182,9 @@ class Proxy:
             link.stalled.set()
         return found != []
 
-    def lose(self, text):
+    def lose(self, text, error=None):
         with self.changed:
-            self.text, self.lost = text.lower().encode(), False
+            self.text, self.error, self.lost = text.lower().encode(), error, False
 
     def is_to_lose(self, statement):
         with self.changed:

@@ -3,6 +3,7 @@
 import re
 
 MODES = ("direct", "pooled")
+NETWORK_FAULTS = ("cut", "stall", "hold", "withhold", "lose", "terminate")  # these need the proxy
 
 
 class Scenario:
@@ -18,9 +19,7 @@ class Scenario:
 
     def injects_faults(self):
         """Returns whether the scenario disturbs a server, a connection or a process."""
-        return self.uses(
-            "server", "pooler", "cut", "stall", "hold", "withhold", "lose", "signal", "supervise"
-        )
+        return self.uses("server", "pooler", "signal", "supervise", *NETWORK_FAULTS)
 
     def has_two_programs(self):
         return any(" B " in " %s " % text.split("=")[0] for _, text in self.steps)
