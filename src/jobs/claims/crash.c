@@ -35,18 +35,17 @@ build_crash_limit_error(int64 job_id, const JobAttempt *attempt, const text *cau
 	Snapshot snapshot = store_get_snapshot();
 	LastFailure previous;
 	bool found = store_failure_find_last(snapshot, job_id, &previous);
-	const char *workers = "";
+	const char *detail = "To count expired leases toward max_attempts, set on_crash to 'fail'.";
 
 	store_release_snapshot(snapshot);
 	if (found && previous.lease.worker && attempt->worker)
-		workers =
-			psprintf(" The last two workers, \"%s\" and \"%s\", were running no other"
-					 " suspected poison jobs.",
-					 text_to_cstring(previous.lease.worker), text_to_cstring(attempt->worker));
+		detail = psprintf("The last two workers, \"%s\" and \"%s\", were running no other"
+						  " suspected poison jobs.",
+						  text_to_cstring(previous.lease.worker), text_to_cstring(attempt->worker));
 	return cstring_to_text(
 		psprintf("probable poison job: its lease expired or its worker crashed %d times in a row\n"
-				 "Last crash: %s.%s To count crashes toward max_attempts, set on_crash to 'fail'.",
-				 JOBQ_MAX_CRASHES, text_to_cstring(cause), workers));
+				 "Last crash: %s. %s",
+				 JOBQ_MAX_CRASHES, text_to_cstring(cause), detail));
 }
 
 /*
