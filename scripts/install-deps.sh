@@ -449,11 +449,12 @@ install_packages()
 	require_offered
 
 	# Prevent the packages from creating a cluster or starting their services. The policy only
-	# applies to our own apt-get, so it is harmless if we are killed before we can remove it.
+	# applies to our own apt-get, so it is harmless if we are killed before we can remove it. As by
+	# default, it also denies actions in parentheses, which would start a disabled service.
 	[ -e /usr/share/postgresql-common/createcluster.conf ] ||
 		temporary_file "$CREATECLUSTER_FILE" 'create_main_cluster = false'
 	export JOBQ_INSTALLING=1
-	temporary_file "$POLICY_FILE" $'#!/bin/sh\n[ -z "$JOBQ_INSTALLING" ] || exit 101'
+	temporary_file "$POLICY_FILE" $'#!/bin/sh\ncase $JOBQ_INSTALLING:$* in 1:* | *"("*) exit 101 ;; esac'
 
 	echo "installing: ${missing[*]}" >&2
 	if ! apt_get install --no-install-recommends "${missing[@]}"; then

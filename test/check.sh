@@ -23,6 +23,8 @@ set -u
 jobq_require_linux
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 exec </dev/null
+. scripts/lib/environment.sh
+jobq_reset_environment
 export JOBQ_CHECKOUT=$PWD
 
 PASSED_TEST='^ok |\.\.\.* ok | PASSED '

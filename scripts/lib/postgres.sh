@@ -55,6 +55,7 @@ jobq_pg_config()
 # Create a temporary directory in which the server's OS user can run programs, and print its path.
 # It goes in JOBQ_TMP_PARENT if that is set, and otherwise in the first suitable directory among the
 # arguments, /tmp and /var/tmp. Keep paths short, because a Unix socket's is limited to 107 bytes.
+# shellcheck disable=SC2120 # other scripts pass arguments
 jobq_make_temporary_directory()
 {
 	local parent directory parents=("$@" /tmp /var/tmp)

@@ -13,7 +13,7 @@ die()
 
 [ $# -gt 0 ] || die "missing output directory; see the usage comment at the top of $0"
 mkdir -p "$1"
-out=$(cd "$1" && pwd)
+out=$(CDPATH='' cd "$1" && pwd)
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 work=$(mktemp -d)

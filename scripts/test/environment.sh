@@ -47,10 +47,11 @@ check_out()
 	jobq_copy_checkout "$JOBQ_TMP/origin" && cd "$JOBQ_TMP/origin" &&
 		git init -q && git add -f . &&
 		(umask 077 && git -c core.autocrlf=true checkout-index -a --prefix="$home/jobq/") &&
-		find "$home/jobq" -type f -exec chmod a-x {} + && cd "$home/jobq"
+		find "$home/jobq" -type f -exec chmod a-x {} +
 }
 
 # user COMMAND: run a shell command as the user would.
+# shellcheck disable=SC2031 # the settings are meant to stay in the subshell
 user()
 (
 	proxy=http://127.0.0.1:$port
@@ -87,7 +88,8 @@ preload_advice()
 {
 	local output
 	! output=$(make -s installcheck 2>&1) && [[ $output == *'bash test/check.sh'* ]] &&
-		jobq_sql "$(grep ALTER <<<"$output")" && jobq_restart &&
+		jobq_sql "$(grep ALTER <<<"$output")" && [[ $(make -s installcheck 2>&1) == *Restart* ]] &&
+		jobq_restart &&
 		[ "$(jobq_sql 'SHOW shared_preload_libraries')" = 'auto_explain, pg_prewarm, jobq' ] &&
 		make -s check-server
 }
@@ -103,7 +105,7 @@ echo '\connect mine' >"$home/psqlrc"
 program pager "echo started >>'$home/paged'; cat"
 program perl 'case $* in *IPC::Run*) exit 2 ;; esac; exec /usr/bin/perl "$@"'
 program broken 'echo the real reason >&2; exit 1'
-check_out || exit 1
+check_out && cd "$home/jobq" || exit 1
 
 check 'the demo passes' prints 0 'The demo passed' 'bash examples/demo.sh'
 check 'the FIFO groups demo passes' prints 0 'The demo passed' 'bash examples/demo/groups.sh 50'
@@ -125,6 +127,8 @@ if unshare --mount true 2>/dev/null; then
 	check 'a noexec temporary directory is reported with a remedy' prints 1 'Set JOBQ_TMP_PARENT' \
 		"unshare --mount sh -c 'mount -t tmpfs -o noexec none $home/projects &&
 			JOBQ_TMP_PARENT=$home/projects bash examples/demo.sh'"
+else
+	echo 'skipped: the noexec test must be able to mount a file system'
 fi
 
 JOBQ_PRELOAD='auto_explain, "pg_prewarm"' jobq_start fsync=off

@@ -28,10 +28,16 @@ superuser=$(sql 'SHOW is_superuser')
 # jobq only defines its settings if it is preloaded.
 [ -z "$(sql "SELECT name FROM pg_settings WHERE name = 'jobq.max_queues'")" ] || exit 0
 
+# The configuration files may have changed since the server started.
+configured="coalesce((SELECT setting FROM pg_file_settings WHERE name = 'shared_preload_libraries'
+	ORDER BY seqno DESC LIMIT 1), current_setting('shared_preload_libraries'))"
+[ "$(sql "SELECT $configured ~ '\mjobq\M'")" = f ] ||
+	stop 'error: jobq is in shared_preload_libraries, but the server has not loaded it. Restart it.'
+
 # ALTER SYSTEM needs each library as a separate value. jobq must precede pgaudit.
 libraries=$(sql "
 	SELECT string_agg(quote_literal(name), ', ' ORDER BY name ~ 'pgaudit', n)
-	FROM string_to_table(current_setting('shared_preload_libraries') || ',jobq', ',')
+	FROM string_to_table($configured || ',jobq', ',')
 		WITH ORDINALITY AS list (entry, n), btrim(entry, ' \"') AS name
 	WHERE name <> ''")
 stop 'error: the server has not preloaded jobq. Run this statement, and restart the server:' '' \

@@ -11,12 +11,13 @@ if ! "${perl[@]}" -MIPC::Run -e 1 2>/dev/null || [ ! -e "$modules/PostgreSQL/Tes
 	echo "skipped: the TAP tests need Perl's IPC::Run and the server's PostgreSQL::Test::Cluster"
 	exit
 fi
+# shellcheck source=scripts/lib/server.sh
+. "$(dirname "$0")/../../scripts/lib/server.sh"
+jobq_reset_environment
 [ "$(id -u)" = 0 ] || exec "$@"
 
 # PostgreSQL refuses to run as root, so run the tests as another user. That user may be unable to
 # read this directory, so work in a copy and bring the logs back afterward.
-# shellcheck source=scripts/lib/server.sh
-. "$(dirname "$0")/../../scripts/lib/server.sh"
 jobq_tmp
 copy=$JOBQ_TMP/tree
 cp -a . "$copy"

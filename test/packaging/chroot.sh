@@ -47,6 +47,7 @@ if [ "${JOBQ_CHROOT_INSIDE:-}" != 1 ]; then
 	exec unshare --mount --pid --fork --kill-child --propagation private bash "${BASH_SOURCE[0]}" "$@"
 fi
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+umask 022
 bash scripts/install-deps.sh chroot || exit 77
 
 working_tree=
