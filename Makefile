@@ -11,6 +11,11 @@
 #	make docs            build the HTML manual in doc/_site
 #	make dist            create a source archive from the last commit
 
+# Many other programs read DEBUG, so only the command line may set it.
+ifneq ($(origin DEBUG),command line)
+override DEBUG =
+endif
+
 EXTENSION = jobq
 EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 MODULE_big = jobq

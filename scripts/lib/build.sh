@@ -43,7 +43,7 @@ jobq_get_archive()
 {
 	local conf=$1 compiler cached
 	local -a make=(make --no-print-directory PG_CONFIG="$conf" DESTDIR=installed
-		PRECOMPILE=1 DEBUG=)
+		PRECOMPILE=1)
 	compiler=$("$conf" --cc)
 	if ! jobq_has_compiler "$conf"; then
 		# Fall back to cc. It may not support the server's CFLAGS, so pass only the essential ones.

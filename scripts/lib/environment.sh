@@ -11,7 +11,7 @@ jobq_reset_environment()
 	for name in "${!PG@}"; do
 		[[ $name == PG_* ]] || unset "$name"
 	done
-	unset DATABASE_URL CDPATH LANGUAGE MAKEFLAGS
+	unset DATABASE_URL CDPATH LANGUAGE MAKEFLAGS TMOUT
 	# An empty PSQL_PAGER takes precedence over PAGER, and disables paging.
 	export LC_ALL=C.UTF-8 PSQLRC=/dev/null PSQL_PAGER='' PAGER=cat
 	# The server may run as another user, who must be able to read our files.

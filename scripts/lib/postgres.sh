@@ -60,6 +60,7 @@ jobq_make_temporary_directory()
 {
 	local parent directory parents=("$@" /tmp /var/tmp)
 	[ -z "${JOBQ_TMP_PARENT:-}" ] || parents=("$(realpath -m -- "$JOBQ_TMP_PARENT")")
+	[[ ${parents[0]} != *[[:space:]]* ]] || jobq_die "JOBQ_TMP_PARENT must not contain spaces: ${parents[0]}"
 	for parent in "${parents[@]}"; do
 		directory=$(mktemp -d "$parent/jobq.XXXXXX") || continue
 		if chmod 755 "$directory" && jobq_can_execute_in "$directory"; then

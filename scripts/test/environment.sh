@@ -61,7 +61,7 @@ user()
 		PGOPTIONS='-c search_path=mine' PGTZ=Asia/Tokyo PGDATESTYLE=German PGCLIENTENCODING=LATIN1 \
 		PSQLRC=$home/psqlrc PAGER=pager PSQL_PAGER=pager \
 		http_proxy=$proxy https_proxy=$proxy all_proxy=$proxy HTTP_PROXY=$proxy NO_PROXY=example.org \
-		CDPATH=$home/projects LC_ALL=C LANGUAGE=de TZ=Asia/Kolkata MAKEFLAGS=--dry-run \
+		CDPATH=$home/projects LC_ALL=C LANGUAGE=de TZ=Asia/Kolkata MAKEFLAGS=--dry-run TMOUT=1 \
 		PATH=$home/bin:$PATH SHELL=/bin/bash TERM=dumb JOBQ_TMP_PARENT=$JOBQ_TMP
 	unset no_proxy JOBQ_BUILT
 	umask 077
@@ -116,6 +116,8 @@ check "jobq-dev run keeps the user's settings, except for the server" \
 	prints 0 "app|mine"$'\n'"0077 pager C example.org $home/projects" \
 	'bash tools/jobq-dev run sh -c "psql -XAt -P pager=off -c \"SELECT current_database(),
 		current_setting('\''search_path'\'')\"; echo \$(umask) \$PAGER \$LC_ALL \$NO_PROXY \$CDPATH"'
+check 'make ignores DEBUG in the environment' \
+	eval '! DEBUG=false make --dry-run --always-make src/jobq.o | grep JOBQ_DEBUG'
 check 'package managers keep their proxy' \
 	prints 0 "http://127.0.0.1:$port localhost,127.0.0.1,::1,example.org" \
 	'. scripts/lib/environment.sh; jobq_reset_environment; echo $https_proxy $no_proxy'
