@@ -171,11 +171,28 @@ FROM jobq.explain_queue($1::jsonb ->> 'queue') r
 WHERE r.kind NOT IN ('counts', 'last_dequeue')
 
 --- timeline any
-SELECT t.kind, t.name, t.attempt, t.started_at, t.finished_at, t.state, t.worker,
+-- The libraries save a child call as the step jobq.children:NAME, and a handled failure as
+-- jobq.failed:STEP, whose result is a message or an array of the unsuccessful children. A failed
+-- child call has both steps, and we return only the failure.
+WITH part AS (
+	SELECT *, kind = 'step' AND starts_with(name, 'jobq.failed:') AS failed
+	FROM jobq._timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
+)
+SELECT t.kind, t.attempt, t.started_at, t.finished_at, t.worker,
+	CASE t.kind WHEN 'step' THEN regexp_replace(t.name, '^(jobq[.]failed:)?(jobq[.]children:)?', '')
+		ELSE t.name END AS name,
+	CASE WHEN t.failed THEN 'failed' ELSE t.state END AS state,
 	CASE WHEN s.shown THEN t.error END AS error,
-	CASE WHEN s.shown THEN left(nullif(t.result, 'null')::text, 120) END AS result
+	CASE WHEN s.shown AND t.failed THEN left(CASE jsonb_typeof(t.result)
+		WHEN 'array' THEN (
+			SELECT string_agg(concat('job ', c ->> 'id', ' (', c ->> 'state', ')',
+				': ' || split_part(c ->> 'error', E'\n', 1)), E'\n')
+			FROM jsonb_array_elements(t.result) c)
+		ELSE t.result #>> '{}' END, 600) END AS message,
+	CASE WHEN s.shown AND NOT t.failed THEN left(nullif(t.result, 'null')::text, 120) END AS result
 FROM (
-		SELECT * FROM jobq._timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
+		SELECT * FROM part
+		WHERE kind <> 'step' OR 'jobq.failed:' || name NOT IN (SELECT name FROM part WHERE failed)
 		ORDER BY ordinality DESC
 		LIMIT 200
 	) t,

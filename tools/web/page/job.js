@@ -334,8 +334,18 @@ function jsonPanel(heading, column, job) {
 // Shortens long ID arrays, such as the result of spawn().
 const abbreviateIds = (text) => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?…?$/, '[$1, …]');
 
+function stepResult(job, part) {
+	const [label, text] = part.message
+		? [stateLabel('dead', `${part.name} failed`), part.message + ellipsis(part, 'message', 600)]
+		: [
+				stateLabel(part.kind === 'step' ? 'completed' : 'suspended', part.name),
+				abbreviateIds(part.result + ellipsis(part, 'result', 120)),
+			];
+	return h('li', null, label, code(withRevealButtons(text, job)));
+}
+
 function stepResults(job, timeline) {
-	const all = timeline.filter((part) => part.result);
+	const all = timeline.filter((part) => part.result || part.message);
 	const parts = all.slice(-MAX_RESULTS);
 	const partial = all.length > parts.length || timeline.length === MAX_TIMELINE_ENTRIES;
 	return (
@@ -348,19 +358,7 @@ function stepResults(job, timeline) {
 			h(
 				'ul',
 				{ class: 'results' },
-				parts.map((part) =>
-					h(
-						'li',
-						null,
-						stateLabel(part.kind === 'step' ? 'completed' : 'suspended', part.name),
-						code(
-							withRevealButtons(
-								abbreviateIds(part.result + ellipsis(part, 'result', 120)),
-								job,
-							),
-						),
-					),
-				),
+				parts.map((part) => stepResult(job, part)),
 			),
 		)
 	);

@@ -191,8 +191,9 @@ const followsStep = (part, parts) =>
 	parts.some((p) => p !== part && p.kind === 'step' && p.finished_at === part.started_at);
 
 function stepOrWaitRow(axis, part, parts) {
-	const { kind, name, state, from, to, finished_at, result } = part;
+	const { kind, name, state, from, to, finished_at, result, message } = part;
 	const wait = kind !== 'step';
+	const tone = state === 'failed' ? 'dead' : 'completed';
 	const offset =
 		to - from < SIMULTANEOUS_SECONDS ? faint('unknown') : `+${formatElapsed(to - from)}`;
 	const text = {
@@ -200,19 +201,20 @@ function stepOrWaitRow(axis, part, parts) {
 		timeout: 'timed out',
 		waiting: 'waiting for this signal',
 		kept: 'signal not yet consumed',
+		failed: message ? `failed: ${firstLine(message)}` : 'failed',
 	}[state];
 	const within = wait && (!finished_at || labelFits(axis, from, to, text));
 	return row(
 		axis,
 		{
 			level: 1,
-			label: [stateIcon(wait ? 'suspended' : 'completed'), jobName(name)],
+			label: [stateIcon(wait ? 'suspended' : tone), jobName(name)],
 			state,
 			from,
 			to,
 			duration: followsStep(part, parts) ? offset : null,
 		},
-		bar(axis, wait ? 'wait suspended' : 'run completed', from, to, within && text),
+		bar(axis, wait ? 'wait suspended' : `run ${tone}`, from, to, within && text),
 		annotation(axis, from, to, finished_at && !within && (text ?? result)),
 	);
 }

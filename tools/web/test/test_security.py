@@ -139,6 +139,7 @@ def test_hidden_payloads_do_not_leak_through_worker_output(web):
     jobs = []
     for group, call in (
         (None, "progress(job_id, token, payload), jobq.step(job_id, token, 's', payload)"),
+        (None, "step(job_id, token, 'jobq.failed:s', to_jsonb(payload::text))"),
         (None, "log(job_id, token, jsonb_build_array(payload::text, payload))"),
         (None, "complete(job_id, token, payload)"),
         (None, "release(job_id, token, '1 hour', payload::text)"),
