@@ -36,6 +36,7 @@ SELECT jobq.redrive($1::jsonb ->> 'queue',
 			OR NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated))
 		ELSE '[0:0]={0}' END,
 	max_jobs => coalesce(($1::jsonb ->> 'max_jobs')::int, 1000),
+	keep_steps => coalesce(($1::jsonb ->> 'keep_steps')::boolean, true),
 	error_kind => CASE WHEN NOT $1::jsonb ? 'error_kind' THEN '@any'
 		WHEN current_setting('jobq_web.payloads') = 'shown'
 			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$'

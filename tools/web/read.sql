@@ -179,6 +179,7 @@ WITH part AS (
 	FROM jobq._timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
 )
 SELECT t.kind, t.attempt, t.started_at, t.finished_at, t.worker,
+	EXISTS (SELECT FROM part WHERE failed) AS job_has_saved_failure,
 	CASE t.kind WHEN 'step' THEN regexp_replace(t.name, '^(jobq[.]failed:)?(jobq[.]children:)?', '')
 		ELSE t.name END AS name,
 	CASE WHEN t.failed THEN 'failed' ELSE t.state END AS state,

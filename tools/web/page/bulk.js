@@ -40,7 +40,7 @@ const OPERATIONS = {
 		states: ['dead', 'delayed'],
 		order: oldestFirst,
 		rule: 'because this applies only to jobs awaiting a retry and non-outdated dead jobs',
-		about: 'They will run again as soon as possible.',
+		about: `They will run again as soon as possible. ${CONFIRMATION_TEXT.retry}`,
 	},
 	cancel: {
 		call: 'cancel',

@@ -28,7 +28,7 @@ export const hasMoreChildren = (children) => sum(children, (c) => c.jobs) >= MAX
 
 // Returns a row explaining how many children the job is waiting for, with a button per queue to
 // retry dead children. Returns null if the job isn't waiting for any.
-export function childrenReason(job, children, reasons) {
+export function childrenReason(job, children, reasons, hasSavedFailure) {
 	const [live, dead] = [countUnfinishedChildren(children), countInStates(children, ['dead'])];
 	const hasReason = (kind) => reasons.some((r) => r.kind === kind);
 	// Dead children only block a pending job. A suspended job resumes regardless of their outcome.
@@ -51,7 +51,12 @@ export function childrenReason(job, children, reasons) {
 	return reasonRow(
 		dead > 0 ? 'warning' : job.state,
 		first,
-		rest,
+		[
+			rest,
+			dead > 0 &&
+				hasSavedFailure &&
+				' A retry does not change a failure that this job has already saved.',
+		],
 		[...queues].map(([queue, job_ids], i) =>
 			buttonGroup(
 				actionButton(

@@ -4,7 +4,7 @@ import { actionButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl } from './urls.js';
 import { fetchRows } from './api.js';
 import { h } from './dom.js';
-import { retriedMessage } from './fixes.js';
+import { CONFIRMATION_TEXT, retriedMessage } from './fixes.js';
 import { formatNumber, pluralize, relativeTime, sum } from './format.js';
 import {
 	actionColumn,
@@ -130,7 +130,8 @@ export default {
 						null,
 						'Errors that differ only in numbers and addresses are grouped, ' +
 							'and the latest is shown. Retrying skips outdated jobs ' +
-							'(cancelled, expired or superseded).',
+							'(cancelled, expired or superseded). ',
+						CONFIRMATION_TEXT.retry,
 						rows[0].more && ' This list is partial: there may be more kinds of errors.',
 					),
 			),

@@ -25,6 +25,7 @@ export const CONFIRMATION_TEXT = {
 	run_now:
 		'Each job will stop waiting for its start time or other jobs, and its batch will be ' +
 		'closed. This cannot be undone.',
+	retry: 'A workflow that has saved a step failure will get the same failure again.',
 };
 
 export const promotedMessage = (n) => `Promoted ${pluralize(n, 'job')} to run now.`;
@@ -113,7 +114,8 @@ export function fixButton(p, style) {
 				about: p.needs_decision
 					? renderMessage(p.message)
 					: 'This includes dead jobs reported under a group or schedule problem. ' +
-						'Outdated jobs (cancelled, expired or superseded) are skipped.',
+						'Outdated jobs (cancelled, expired or superseded) are skipped. ' +
+						CONFIRMATION_TEXT.retry,
 			});
 		}
 		case 'unblock_group':

@@ -104,6 +104,36 @@ const payloadInput = (job) => ({
 	rows: Math.min(20, Math.max(4, job.payload?.split('\n').length ?? 0)),
 });
 
+const hasSavedFailure = (timeline) => timeline[0]?.job_has_saved_failure;
+
+// Warns that retrying a dead job replays its saved failure, and offers to start over. rerun()
+// rejects dead jobs, so this "Run again" button redrives the job without its steps.
+function savedFailureRow({ id, queue, state, outdated }, { timeline }) {
+	if (state !== 'dead' || !hasSavedFailure(timeline)) return null;
+	const button = actionButton('Run again', {
+		call: 'redrive',
+		queue,
+		values: { queue, job_ids: [id], outdated, keep_steps: false },
+		style: 'danger',
+		icon: 'retry',
+		prompt: outdated ? `Job ${id} is outdated. Run it again anyway?` : `Run job ${id} again?`,
+		about:
+			'The job will start over and repeat every step, including completed steps and ' +
+			'child calls. Its saved results and the signals it has consumed are discarded.',
+		done: 'Job requeued.',
+	});
+	return reasonRow(
+		'warning',
+		'A retry will replay a saved failure.',
+		[
+			'The failed step will not run, and the job will get the same error from it again.',
+			button &&
+				' To start over, use “Run again”, which repeats every step, even completed ones.',
+		],
+		buttonGroup(button),
+	);
+}
+
 // Returns the job's action buttons. If the job is blocking its group, its retry button comes from
 // explanationRows() instead.
 function jobButtons(job, { at, reasons, children }) {
@@ -216,8 +246,8 @@ function jobButtons(job, { at, reasons, children }) {
 
 // Renders the explain_job() output. The first row combines the job's state with the informational
 // messages, and each actionable message gets a row of its own.
-function explanationRows(job, { reasons, children }) {
-	const childSummary = childrenReason(job, children, reasons);
+function explanationRows(job, { reasons, children, timeline }) {
+	const childSummary = childrenReason(job, children, reasons, hasSavedFailure(timeline));
 	const targetsThisJob = (r) =>
 		['redrive', 'run_now'].includes(r.fix_function) &&
 		parseJobIds(r.fix_arguments).join() === job.id;
@@ -513,6 +543,7 @@ export default {
 						'section',
 						{ class: 'panel', 'data-key': 'why' },
 						explanationRows(job, data),
+						savedFailureRow(job, data),
 						childPanel(children),
 					),
 					graphPanel(job, graph),

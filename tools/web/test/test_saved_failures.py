@@ -2,7 +2,11 @@
 
 import json
 
+import pytest
+from helpers import add_dead_jobs
 from pictures import maybe_take_pictures
+
+WARNING = "A retry will replay a saved failure."
 
 
 def claim(web):
@@ -75,3 +79,57 @@ def test_signal_names_are_not_mistaken_for_saved_failures(web):
     rows = web.call("timeline", {"job_id": job}, web.sign_in("ops"))[1]["rows"]
     states = {row["name"]: row["state"] for row in rows}
     assert (states["reserve"], states["jobq.failed:reserve"]) == ("completed", "kept")
+
+
+@pytest.mark.parametrize(("group", "retry"), [(None, "Retry"), ("ann", "Retry 1 job")])
+def test_retry_replays_a_saved_failure_and_run_again_starts_over(web, open_page, group, retry):
+    lease = start_saga(web, group)
+    fail = "SELECT jobq.fail(%s, %s, 'undone', retry => false)"
+    web.sql(fail, *lease)
+    page = open_page(screen=f"job/{lease[0]}")
+    page.wait_for_text(WARNING)
+    assert "“Run again”, which repeats every step" in page.text()
+    assert page.accessibility_violations() == []
+    maybe_take_pictures(page, f"saved-failure-dead-{group}")
+    page.click(retry)
+    page.wait_until_gone("button", "Run again")
+    assert web.sql("SELECT count(*) FROM jobq.steps") == [(5,)]
+
+    web.sql(fail, *claim(web))
+    page.click("Run again")
+    page.click("Run again", page.get("dialog", "repeat every step"))
+    page.wait_until_gone("button", "Delete")
+    assert web.sql("SELECT count(*) FROM jobq.steps") == [(0,)]
+    again = claim(web)
+    assert again[0] == lease[0] and spawn(web, again, "ship")
+
+
+def test_only_dead_jobs_with_a_saved_failure_get_the_warning(web, open_page):
+    job, token = start_saga(web)
+    page = open_page(screen=f"job/{job}")
+    assert WARNING not in page.text()
+    add_dead_jobs(web, 1, "no stock", queue="orders")
+    [(plain,)] = web.sql("SELECT job_id FROM jobq.dead_letters WHERE queue = 'orders'")
+    page.show(web.url, f"job/{plain}")
+    assert WARNING not in page.text() and not page.find_all("button", "Run again")
+
+    # The warning depends on neither the failure's message nor its place among the last 200 events.
+    web.sql("SELECT jobq.step(%s, %s, 'undo ' || n) FROM generate_series(1, 200) n", job, token)
+    web.sql("SELECT jobq.fail(%s, %s, 'undone', retry => false)", job, token)
+    web.start("--no-payloads", "--read-only")
+    page = open_page(screen=f"job/{job}")
+    assert WARNING in page.text() and "Run again" not in page.text()
+
+
+def test_child_and_bulk_retries_mention_saved_failures(web, open_page):
+    lease = start_saga(web)
+    refund = "SELECT array_agg(job_id) FROM jobq.jobs WHERE queue = 'parcels' AND state = 'ready'"
+    web.sql(f"SELECT jobq.await(%s, %s, ({refund}))", *lease)
+    page = open_page(screen=f"job/{lease[0]}")
+    page.wait_for_text("A retry does not change a failure that this job has already saved.")
+    maybe_take_pictures(page, "saved-failure-suspended")
+    page.show(web.url, "dead")
+    page.wait_for_text("will get the same failure again")
+    page.show(web.url, "queue/parcels/dead")
+    page.click("Retry all")
+    page.get("dialog", "will get the same failure again")
