@@ -35,6 +35,15 @@ attempts_used(TupleTableSlot *job, int32 attempt)
 	return attempt - slot_int32_or_zero(job, Anum_job_free_attempts);
 }
 
+/* Return the count that determines the backoff if "attempt" fails. */
+static inline int32
+attempts_for_backoff(TupleTableSlot *job, int32 attempt)
+{
+	int32 used = attempts_used(job, attempt);
+
+	return Max(used, 1);
+}
+
 /*
  * Return the max_attempts value to show to users: the configured limit plus any attempts that don't
  * count toward it. The limit may have been lowered since the job first ran, so never return less

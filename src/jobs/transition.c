@@ -666,7 +666,7 @@ backoff_attempt_count(TupleTableSlot *job, const JobAttempt *attempt, const JobF
 {
 	if (failure->is_free_attempt)
 		return slot_int32_or_zero(job, Anum_job_crashes);
-	return max_int64(attempts_used(job, attempt->number), 1);
+	return attempts_for_backoff(job, attempt->number);
 }
 
 /* Return the delay before a failed job is retried, in microseconds. */
