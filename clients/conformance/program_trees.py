@@ -4,12 +4,16 @@ A program is a list of nodes, and each node is a list that starts with its kind.
 them.
 """
 
+import collections
 import dataclasses
 import itertools
 import random
 
 MAX_DEPTH = 3
+MAX_ATTEMPTS = 5  # a step that fails this often has run out of attempts
 KEYS = ["alice", "bob", "z", "carol", "ab", "é"]
+# The share of effects that fail finally, with and without a catch around them.
+CAUGHT_RATE, UNCAUGHT_RATE = 0.35, 0.05
 
 
 @dataclasses.dataclass(frozen=True)
@@ -18,23 +22,35 @@ class Position:
 
     depth: int = 0
     may_wait: bool = True  # false if a parallel branch may be waiting
-    may_fail: bool = True  # false if a catch would see the error
+    may_recover: bool = True  # whether a step may fail once, and then succeed
+    may_exhaust: bool = False  # whether a step may use up the job's attempts
+    final_rate: float = 0
     in_loop: bool = False
     in_child: bool = False
 
 
 class Generator:
-    """Builds one program. Every label starts with `key`, so that programs can share a worker."""
+    """Builds one program. Every label starts with `key`, so that programs can share a worker.
 
-    def __init__(self, seed, key, fails=True, signals=True, holds=False):
+    A job's steps share its attempts. So no step has a passing error while another one may be using
+    them up, either in a parallel branch or in a transaction that `rolls_back`.
+    """
+
+    def __init__(self, seed, key, retries=True, rolls_back=False, signals=True, holds=False):
         self.random = random.Random(seed)
         self.labels = (f"{key}n{n}" for n in itertools.count(1))
-        self.signals = signals
+        self.signals, self.holds = signals, holds
         self.has_checkpoint = False
         self.candidates = []  # the options of the effects that could hold
-        self.program = self.body(Position(may_fail=fails), most=4)
+        exhausts = self.random.random() < 0.3
+        position = Position(
+            may_recover=retries and not (exhausts and rolls_back),
+            may_exhaust=exhausts,
+            final_rate=0 if holds else UNCAUGHT_RATE,
+        )
+        self.program = self.body(position, most=4)
         if holds:
-            last = [self.effect(Position(may_fail=False)) for _ in range(2)]
+            last = [self.effect(Position(may_recover=False)) for _ in range(2)]
             # In every third program, the handler returns normally after the abort.
             swallows_abort = seed % 3 == 0
             self.program += [["ignore", last]] if swallows_abort else last
@@ -44,20 +60,24 @@ class Generator:
         return [self.node(position) for _ in range(self.random.randint(1, most))]
 
     def node(self, position):
-        makers = [self.effect] * 4 + [self.wait] * 2 * position.may_wait
+        makers = [self.effect] * 5 + [self.wait] * 2 * position.may_wait
         if position.depth < MAX_DEPTH:
             makers += [self.step, self.parallel, self.parallel, self.try_, self.try_, self.each]
-            makers.append(self.ignore)
-            makers += [self.children] * (position.may_wait and not position.in_child)
+            makers += [self.ignore, self.rescue, self.rescue]
+            makers += [self.children, self.start] * (position.may_wait and not position.in_child)
         if not (self.has_checkpoint or position.in_loop or position.in_child):
             makers.append(self.pages)
         return self.random.choice(makers)(dataclasses.replace(position, depth=position.depth + 1))
 
-    def effect(self, position, is_reached=True):
+    def effect(self, position):
         options = {"ms": self.random.choice([0, 0, 1, 4, 10])}
-        if position.may_fail and self.random.random() < 0.25:
-            options["fail"] = True
-        if is_reached and not position.in_child:
+        if self.random.random() < position.final_rate:
+            # Either way, the step would succeed if it ran again after its final failure.
+            exhausts = position.may_exhaust and self.random.random() < 0.7
+            options |= {"fail": MAX_ATTEMPTS} if exhausts else {"fail": 1, "discard": True}
+        elif position.may_recover and self.random.random() < 0.25:
+            options |= {"fail": 1, "tries": self.random.choice([1, 1, 1, 2])}
+        if not (position.in_child or is_final(options)):
             self.candidates.append(options)
         return ["effect", next(self.labels), options]
 
@@ -65,23 +85,29 @@ class Generator:
         return ["step", next(self.labels), self.body(position)]
 
     def parallel(self, position):
-        others = dataclasses.replace(position, may_wait=False)
+        """One branch may either wait, or fail finally and leave the others running."""
+        fails = position.final_rate > 0 and not self.holds and self.random.random() < 0.4
+        if position.may_exhaust:
+            exhausts = not fails and self.random.random() < 0.5
+            position = dataclasses.replace(position, may_recover=False, may_exhaust=exhausts)
+        others = dataclasses.replace(position, may_wait=False, final_rate=0)
         branches = [self.body(others) for _ in range(self.random.randint(1, 2))]
-        branches.insert(self.random.randint(0, len(branches)), self.body(position))
+        main = dataclasses.replace(position, **{"may_wait": False} if fails else {"final_rate": 0})
+        branches.insert(self.random.randint(0, len(branches)), self.body(main))
         return ["parallel", branches]
 
     def try_(self, position):
         catches, cleans_up = self.random.choice([(True, False), (False, True), (True, True)])
-        body = self.body(dataclasses.replace(position, may_fail=position.may_fail and not catches))
-        on_error = [self.effect(Position(may_fail=False), is_reached=False)] if catches else []
-        # When one branch fails, another may still be waiting.
-        may_wait = position.may_wait and not contains(body, "parallel")
-        cleanup = self.body(dataclasses.replace(position, may_wait=may_wait)) if cleans_up else []
-        return ["try", body, on_error, cleanup]
+        body = self.body(position)
+        return ["try", body, *(self.body(position) if has else [] for has in (catches, cleans_up))]
 
     def ignore(self, position):
-        """Best-effort work. Only an abort or a failure elsewhere can make its body throw."""
-        return ["ignore", self.body(dataclasses.replace(position, may_wait=False, may_fail=False))]
+        caught = dataclasses.replace(position, may_wait=False, final_rate=CAUGHT_RATE)
+        return ["ignore", self.body(caught)]
+
+    def rescue(self, position):
+        body = self.body(dataclasses.replace(position, final_rate=CAUGHT_RATE))
+        return ["rescue", body, self.body(position)]
 
     def each(self, position):
         keys = self.random.sample(KEYS, self.random.randint(2, 3))
@@ -93,14 +119,24 @@ class Generator:
         is_signaled = self.signals and self.random.random() < 0.3
         return ["wait", next(self.labels), None if is_signaled else self.random.choice([5, 20])]
 
+    def child_body(self, position):
+        return self.body(dataclasses.replace(position, in_child=True, may_wait=False))
+
     def children(self, position):
-        inside = dataclasses.replace(position, in_child=True, may_wait=False)
-        bodies = [self.body(inside) for _ in range(self.random.randint(1, 2))]
+        bodies = [self.child_body(position) for _ in range(self.random.randint(1, 2))]
         return ["children", next(self.labels), bodies]
+
+    def start(self, position):
+        return ["start", next(self.labels), self.child_body(position), self.body(position)]
 
     def pages(self, _):
         self.has_checkpoint = True
         return ["pages", next(self.labels), self.random.randint(1, 3)]
+
+
+def is_final(options):
+    """Returns whether an effect with these options is meant to fail finally."""
+    return options.get("discard") or options.get("fail") == MAX_ATTEMPTS
 
 
 def bodies_of(node):
@@ -108,18 +144,36 @@ def bodies_of(node):
     kind = node[0]
     if kind in ("parallel", "children"):
         return node[-1]
-    return node[1:] if kind in ("try", "ignore") else node[-1:] if kind in ("step", "each") else []
+    count = {"try": 3, "rescue": 2, "start": 2, "ignore": 1, "step": 1, "each": 1}.get(kind)
+    return node[-count:] if count else []
 
 
-def walk(body):
+def walk(body, unroll=False):
+    """Yields all nodes. With `unroll`, it yields those in a loop once per round."""
     for node in body:
         yield node
-        for nested in bodies_of(node):
-            yield from walk(nested)
+        for nested in bodies_of(node) * (len(node[2]) if unroll and node[0] == "each" else 1):
+            yield from walk(nested, unroll)
 
 
 def contains(body, kind):
     return any(node[0] == kind for node in walk(body))
+
+
+def signals_for(program):
+    """Returns enough (name, payload) pairs for whichever of the program's waits are reached."""
+    names = collections.Counter(
+        node[1] for node in walk(program, unroll=True) if node[0] == "wait" and node[2] is None
+    )
+    return [(name, {"signal": name, "n": n}) for name in names for n in range(names[name])]
+
+
+def attempts_for_transaction(program):
+    """Returns enough attempts for a handler whose steps roll back, and so never restore any."""
+    effects = [node[2] for node in walk(program, unroll=True) if node[0] == "effect"]
+    if any(options.get("fail") == MAX_ATTEMPTS for options in effects):
+        return MAX_ATTEMPTS
+    return 1 + sum("fail" in options for options in effects)
 
 
 def with_body(node, index, body):
@@ -144,53 +198,131 @@ def as_stored(value):
     return dict(sorted(value.items(), key=lambda item: (len(item[0].encode()), item[0].encode())))
 
 
-class PlainRun:
-    """Runs a program as a plain function, in which nothing fails or suspends."""
+class Failed(Exception):
+    """A step or child job has failed finally. The arguments are the step's name and the message."""
 
-    def __init__(self, program):
+
+class PlainRun:
+    """Runs a program as a plain function, in which nothing is retried or suspended.
+
+    `throws(name, options)` decides whether an effect that is meant to fail finally does so. The
+    child calls in `failed_calls` fail even if their children succeed.
+    """
+
+    def __init__(self, program, throws, failed_calls=()):
+        self.throws = throws
         self.effects = {}  # by name, the value that each effect receives
-        self.signals = []  # the (name, payload) pairs that the program needs
-        self.result = self.sequence(program, None, "")
+        self.optional = set()  # effects that a failure in a parallel branch may prevent
+        self.failed_steps = {}  # by name, the options of each effect that has thrown
+        self.failed_calls = set(failed_calls)
+        self.unsaved = set()  # the failures that the current job has not gone on from
+        self.retriable = set()  # the failures that were unsaved when their job died
+        self.signals_read = collections.Counter()
+        self.state, self.result = self.job(program, "")
+
+    def job(self, body, suffix):
+        parents, self.unsaved = self.unsaved, set()
+        try:
+            return "completed", self.sequence(body, None, suffix)
+        except Failed:
+            self.retriable |= self.unsaved
+            return "dead", None
+        finally:
+            self.unsaved = parents
 
     def sequence(self, body, value, suffix):
         for kind, *arguments in body:
             value = getattr(self, "run_" + kind)(value, suffix, *arguments)
         return value
 
-    def run_effect(self, value, suffix, label, _=None):
-        self.effects[label + suffix] = value
-        return as_stored({"name": label + suffix, "id": 1})
+    def run_effect(self, value, suffix, label, options):
+        name = label + suffix
+        self.unsaved.clear()
+        if is_final(options) and self.throws(name, options):
+            self.failed_steps[name] = options
+            self.unsaved.add(name)
+            raise Failed(name, f"injected failure in {name}")
+        self.effects[name] = value
+        return as_stored({"name": name, "id": 1})
 
-    def run_step(self, value, suffix, _, body):
-        return self.sequence(body, value, suffix)
-
-    def run_parallel(self, value, suffix, branches):
-        return [self.sequence(branch, value, suffix) for branch in branches]
-
-    def run_try(self, value, suffix, body, _, cleanup):
-        result = self.sequence(body, value, suffix)
-        self.sequence(cleanup, value, suffix)
+    def run_step(self, value, suffix, label, body):
+        self.unsaved.clear()
+        try:
+            result = self.sequence(body, value, suffix)
+        except Failed as failed:
+            if not failed.args:
+                raise  # a child's failure passes through
+            raise Failed(label + suffix, failed.args[1]) from None
+        self.unsaved.clear()
         return result
 
+    def run_parallel(self, value, suffix, branches):
+        results, failure, completed = [], None, set()
+        for branch in branches:
+            before = set(self.effects)
+            try:
+                results.append(self.sequence(branch, value, suffix))
+                completed |= self.effects.keys() - before
+            except Failed as failed:
+                failure = failed
+        if failure:
+            self.optional |= completed
+            raise failure
+        return results
+
+    def run_try(self, value, suffix, body, on_error, cleanup):
+        try:
+            return self.sequence(body, value, suffix)
+        except Failed:
+            self.sequence(on_error, value, suffix)
+            raise
+        finally:
+            self.sequence(cleanup, value, suffix)
+
     def run_ignore(self, value, suffix, body):
-        return self.sequence(body, value, suffix)
+        try:
+            return self.sequence(body, value, suffix)
+        except Failed:
+            return None
+
+    def run_rescue(self, value, suffix, body, fallback):
+        try:
+            return self.sequence(body, value, suffix)
+        except Failed as failed:
+            return self.sequence(fallback, list(failed.args), suffix)
 
     def run_each(self, _, suffix, __, keys, body):
+        self.unsaved.clear()
         loaded = as_stored(dict.fromkeys(keys, 1))
         for i, key in enumerate(loaded):
             self.sequence(body, key, f"{suffix}.{i}")
         return loaded
 
-    def run_wait(self, _, suffix, name, timeout):
+    def run_wait(self, _, __, name, timeout):
+        self.unsaved.clear()
         if timeout is not None:
             return None
-        self.signals.append((name, {"signal": name + suffix, "n": len(self.signals)}))
-        return as_stored(self.signals[-1][1])
+        self.signals_read[name] += 1
+        return as_stored({"signal": name, "n": self.signals_read[name] - 1})
 
-    def run_children(self, _, suffix, __, bodies):
-        return [self.sequence(body, None, suffix) for body in bodies]
+    def results_of(self, name, children):
+        self.unsaved.clear()
+        if name in self.failed_calls or any(state == "dead" for state, _ in children):
+            self.failed_calls.add(name)
+            self.unsaved.add(name)
+            raise Failed
+        return [result for _, result in children]
+
+    def run_children(self, _, suffix, label, bodies):
+        return self.results_of(label + suffix, [self.job(body, suffix) for body in bodies])
+
+    def run_start(self, value, suffix, label, child_body, body):
+        self.unsaved.clear()
+        child = self.job(child_body, suffix)
+        meanwhile = self.sequence(body, value, suffix)
+        return [*self.results_of(label + suffix, [child]), meanwhile]
 
     def run_pages(self, value, suffix, label, count):
         for page in range(1, count + 1):
-            self.run_effect(value, suffix, f"{label}.{page}")
+            self.run_effect(value, suffix, f"{label}.{page}", {})
         return as_stored({"page": count, "at": label})

@@ -24,7 +24,16 @@ import time
 import psycopg2.errors
 from adapter import Adapter
 from play import LIMIT, START, Failure
-from program_trees import Generator, PlainRun, contains, reductions, walk
+from program_trees import (
+    MAX_ATTEMPTS,
+    Generator,
+    PlainRun,
+    attempts_for_transaction,
+    contains,
+    reductions,
+    signals_for,
+    walk,
+)
 from run import LIBRARIES, adapter_of
 
 from servers import Database, Server
@@ -34,6 +43,7 @@ HANDLERS = ("perform", "inline", "plain", "tx", "subprocess")
 RUNS = {"fail": 100, "cancel": 15, "deploy": 8}
 BATCH_SIZE = 250
 KEY = "KEY"  # stands for the prefix that makes a program's labels unique within its batch
+UNKNOWN = object()  # a result that has been rolled back
 
 
 @dataclasses.dataclass(frozen=True)
@@ -51,8 +61,14 @@ class Setup:
         return self.run == "fail" or self.handler not in ("perform", "inline")
 
     def generate(self, seed):
-        fails, signals = self.handler != "perform", self.handler != "inline"
-        return Generator(seed, KEY, fails, signals, holds=self.run != "fail").program
+        return Generator(
+            seed,
+            KEY,
+            retries=self.handler != "perform",
+            rolls_back=self.handler == "tx",
+            signals=self.handler != "inline",
+            holds=self.run != "fail",
+        ).program
 
 
 class Batch:
@@ -66,8 +82,9 @@ class Batch:
             json.loads(json.dumps(program).replace(KEY, f"p{n}"))
             for n, program in enumerate(programs)
         ]
-        self.expected = [PlainRun(program) for program in self.programs]
-        self.outcomes = []  # each program's final state and result
+        self.jobs = []
+        self.outcomes = []  # each program's final state, result and error
+        self.expected = [None] * len(programs)  # each program's latest PlainRun
         self.adapters = []
         self.slots = 50 if setup.handler == "plain" else 4  # the adapters' pools have 4 connections
 
@@ -76,12 +93,18 @@ class Batch:
         self.database = Database(self.server, f"programs_{next(self.numbers)}")
         with tempfile.TemporaryDirectory() as self.scratch:
             try:
-                self.database.run("""
+                self.database.run(f"""
                     CREATE TABLE effect (name text, value json);
-                    SELECT jobq.create_queue('q', backoff_base => '0');
-                    SELECT jobq.grant_queue('q', 'app', '{enqueue,consume}')""")
+                    SELECT jobq.create_queue('q', backoff_base => '0',
+                        max_attempts => {MAX_ATTEMPTS});
+                    SELECT jobq.grant_queue('q', 'app', '{{enqueue,consume}}')""")
                 getattr(self, "run_" + self.setup.handler, self.run_on_worker)()
-                return self.compare()
+                problems = self.compare()
+                if self.jobs and self.setup.run == "fail":
+                    self.redrive()
+                    later = [[f"after a redrive, {p}" for p in each] for each in self.compare()]
+                    problems = [first or second for first, second in zip(problems, later)]
+                return problems
             except Failure as failure:
                 raise Failure(f"{failure}\n{self.adapters[-1].stderr()[-3000:]}") from None
             finally:
@@ -107,38 +130,53 @@ class Batch:
     def run_perform(self):
         self.boot()
         commands = [
-            self.adapters[-1].tell("perform", {"payload": payload, "signals": expected.signals})
-            for payload, expected in zip(self.payloads(), self.expected)
+            self.adapters[-1].tell("perform", {"payload": payload, "signals": signals_for(program)})
+            for payload, program in zip(self.payloads(), self.programs)
         ]
         for response in map(self.response, commands):
-            self.outcomes.append((response.get("error", "completed"), response.get("result")))
+            error = response.get("error", {}).get("message")
+            self.outcomes.append(("dead" if error else "completed", response.get("result"), error))
 
     def run_inline(self):
         self.boot()
         jobs = [{"name": "do", "payload": payload, "options": {}} for payload in self.payloads()]
         response = self.call("run_all", queue="q", jobs=jobs, ahead="1 hour")
         states = response.get("result") or [response["error"]] * len(jobs)
-        # The results have been rolled back, so they can't be compared.
-        self.outcomes = [(state, run.result) for state, run in zip(states, self.expected)]
+        self.outcomes = [(state, UNKNOWN, None) for state in states]
 
     def run_on_worker(self):
         cursor = self.database.connection.cursor()
-        name = "tx" if self.setup.handler == "tx" else "do"
-        jobs = []
-        for payload, expected in zip(self.payloads(), self.expected):
-            cursor.execute("SELECT jobq.enqueue('q', %s, %s)", (json.dumps(payload), name))
-            jobs.append(cursor.fetchone()[0])
-            for signal, value in expected.signals:
+        is_tx = self.setup.handler == "tx"
+        for payload, program in zip(self.payloads(), self.programs):
+            attempts = attempts_for_transaction(program) if is_tx else None
+            cursor.execute(
+                "SELECT jobq.enqueue('q', %s, %s, max_attempts => %s)",
+                (json.dumps(payload), "tx" if is_tx else "do", attempts),
+            )
+            self.jobs.append(cursor.fetchone()[0])
+            for signal, value in signals_for(program):
                 cursor.execute(
-                    "SELECT jobq.signal(%s, %s, %s)", (jobs[-1], signal, json.dumps(value))
+                    "SELECT jobq.signal(%s, %s, %s)", (self.jobs[-1], signal, json.dumps(value))
                 )
         self.start_worker()
+        self.finish()
+
+    def redrive(self):
+        """Retries the dead child jobs, and then the dead parents."""
+        self.start_worker()
+        for is_parent in (False, True):
+            self.wait_until_finished()
+            self.database.run(f"""
+                SELECT jobq.redrive('q', array_agg(job_id)) FROM jobq.dead_letters
+                WHERE (job_id = ANY (ARRAY{self.jobs})) = {is_parent} HAVING count(*) > 0""")
+        self.finish()
+
+    def finish(self):
         self.wait_until_finished()
         self.stop_worker()
         rows = self.database.run("SELECT job_id, state, result, last_error FROM jobq.jobs")
-        rows = {job: (state, result, error) for job, state, result, error in rows}
-        for state, result, error in map(rows.get, jobs):
-            self.outcomes.append((f"dead: {error}" if state == "dead" else state, result))
+        outcomes = {job: outcome for job, *outcome in rows}
+        self.outcomes = [outcomes[job] for job in self.jobs]
 
     def start_worker(self):
         self.boot()
@@ -179,7 +217,33 @@ class Batch:
                 self.start_worker()
             time.sleep(0.03)
 
+    def count_events(self, kind):
+        return collections.Counter(e["name"] for each in self.adapters for e in events(each, kind))
+
+    def is_predictable(self, program):
+        """Otherwise, a final failure may be lost before it is saved, so that its step runs again."""
+        is_undisturbed = self.setup.run == "fail" and self.setup.handler != "tx"
+        return is_undisturbed and not contains(program, "parallel")
+
+    def expect(self, program, before, runs, returned):
+        """Returns the plain call to compare with. After a redrive, `before` is the previous one."""
+        failed_calls = before.failed_calls if before else set()
+        if self.is_predictable(program):
+            retried = before.retriable if before else set()
+            return PlainRun(program, lambda name, _: name not in retried, failed_calls - retried)
+        # A step has failed finally if it threw the last time that it ran.
+        return PlainRun(
+            program,
+            lambda name, options: 0 < runs[name] <= options["fail"],
+            {name for name in failed_calls if not returned[name]},
+        )
+
     def compare(self):
+        runs, returned = self.count_events("step"), self.count_events("stepped")
+        self.expected = [
+            self.expect(program, before, runs, returned)
+            for program, before in zip(self.programs, self.expected)
+        ]
         effects = collections.defaultdict(list)
         for adapter in self.adapters:
             for event in events(adapter, "effect"):
@@ -203,18 +267,33 @@ class Batch:
                     problems[program_of(event["name"])].append(
                         f"{event['name']} started after the abort"
                     )
-        for n, (state, result) in enumerate(self.outcomes):
-            if state != "completed" and (state, self.setup.run) != ("cancelled", "cancel"):
-                problems[n].append(f"the job is {state}")
-            elif state == "completed" and result != self.expected[n].result:
-                problems[n].append(f"the result is {result}, not {self.expected[n].result}")
+        for n, expected in enumerate(self.expected):
+            problems[n] += self.outcome_problems(*self.outcomes[n], expected)
+            if self.is_predictable(self.programs[n]) and self.setup.handler != "perform":
+                problems[n] += [
+                    f"{name} ran {runs[name]} times instead of {options['fail']}"
+                    for name, options in expected.failed_steps.items()
+                    if runs[name] != options["fail"]
+                ]
         return problems
+
+    def outcome_problems(self, state, result, error, expected):
+        if (state, self.setup.run) == ("cancelled", "cancel"):
+            return
+        if state != expected.state:
+            yield f"the job is {state} instead of {expected.state}: {error}"
+        elif state == "completed" and result not in (expected.result, UNKNOWN):
+            yield f"the result is {result}, not {expected.result}"
+        elif state == "dead" and error and "injected failure" not in error:
+            yield f"the job died of an unexpected error: {error}"
 
     def effect_problems(self, name, values, expected, repeats):
         if name not in expected.effects:
             yield f"{name} happened, but does not in a plain call"
             return
-        if not (self.setup.run != "cancel") <= len(values) <= 1 + repeats:
+        is_rolled_back = self.setup.handler == "tx" and expected.state == "dead"
+        is_optional = self.setup.run == "cancel" or is_rolled_back or name in expected.optional
+        if not (not is_optional) <= len(values) <= 1 + repeats:
             yield f"{name} happened {len(values)} times"
         wanted = json.dumps(expected.effects[name])  # as text, so that key order counts
         for value in {json.dumps(value) for value in values} - {wanted}:
