@@ -31,6 +31,7 @@ const camel = (options = {}) =>
 	);
 
 function backoff(attempt, error) {
+	tell({ event: 'backoff', attempt });
 	if (error.message === 'no delay') return null;
 	if (error.message === 'throw') throw new Error('broken backoff');
 	if (error.message === 'give up') return new jobq.Discard('enough');
@@ -129,6 +130,17 @@ const actions = {
 		tell({ event: 'checkpoint', job: job.id, value: job.checkpoint ?? null }),
 	bad_step: (name, context) => actions.step([name, 'a\0b'], context),
 	catch: ([action, value], context) => act({ [action]: value }, context).catch(() => {}),
+	rescue: ([action, value], context) =>
+		act({ [action]: value }, context).catch((error) => {
+			if (!(error instanceof jobq.StepFailed || error instanceof jobq.ChildFailed))
+				throw error;
+			const { step = null, message } = error;
+			tell({ event: 'rescued', job: context.job.id, step, message });
+		}),
+	finally: ([action, value], context) =>
+		act({ [action]: value }, context).finally(() => actions.step(['cleanup', null], context)),
+	last_attempt: (label, { job }) =>
+		tell({ event: 'last_attempt', job: job.id, label, value: job.isLastAttempt }),
 	in_step: ([name, action, value], context) =>
 		context.job.step(name, () => actions[action](value, context)),
 	suspend: async ([name, timeout], { job }) => {
@@ -142,6 +154,11 @@ const actions = {
 	},
 	run: (value, { job }) => runChildren(job, 'run', value),
 	run_many: (value, { job }) => runChildren(job, 'runMany', value),
+	start: async ([name, queue, payload], { job, started }) => {
+		started[name] = await job.start(name, jobOf({ queue }), payload);
+	},
+	result: async (name, { job, started }) =>
+		tell({ event: 'stepped', job: job.id, name, value: await started[name].result() }),
 	sql: (text, { tx }) => (tx ?? pool).query(signed(text)),
 	swallow: (text, { tx }) => (tx ?? pool).query(signed(text)).catch(() => {}),
 	return: (value, context) => {
@@ -186,7 +203,7 @@ async function handler(list, job, tx) {
 	});
 	let how = 'raised';
 	try {
-		const context = { job, tx };
+		const context = { job, tx, started: {} };
 		for (const action of list) await act(action, context);
 		how = 'returned';
 		return context.result;

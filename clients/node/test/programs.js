@@ -39,19 +39,36 @@ async function step({ job, run }, name, work) {
 	return value;
 }
 
+// Throws the first `count` times that it is called with this name.
+function failAtFirst(name, count, ErrorClass) {
+	for (let n = 0; n < count; n++)
+		if (once(`failed-${name}-${n}`)) throw new ErrorClass(`injected failure in ${name}`);
+}
+
+async function retry(tries, work) {
+	return tries > 1 ? work().catch(() => retry(tries - 1, work)) : work();
+}
+
+async function waitForChildren({ job }, name, call) {
+	const value = await call;
+	tell({ event: 'stepped', job: job.id, name });
+	return value;
+}
+
 // Each node receives the previous node's value, and returns its own.
 const nodes = {
-	effect(context, value, label, { ms, fail, hold }) {
+	effect(context, value, label, { ms, fail = 0, discard, tries = 1, hold }) {
 		const name = label + context.suffix;
-		return step(context, name, async () => {
+		const work = async () => {
 			if (ms) await sleep(ms);
-			if (fail && once(`failed-${name}`)) throw new Error('injected failure');
+			failAtFirst(name, fail, discard ? jobq.Discard : Error);
 			if (hold && once(`held-${label}`)) await holdUntilAborted(context);
 			const row = [name, JSON.stringify(value)];
 			if (context.tx) await context.tx.query('INSERT INTO effect VALUES ($1, $2)', row);
 			else tell({ event: 'effect', name, value });
 			return { name, id: 1 };
-		});
+		};
+		return retry(tries, () => step(context, name, work));
 	},
 	step: (context, value, label, body) =>
 		step(context, label + context.suffix, () => sequence(context, value, body)),
@@ -68,6 +85,15 @@ const nodes = {
 		}
 	},
 	ignore: (context, value, body) => sequence(context, value, body).catch(() => null),
+	async rescue(context, value, body, fallback) {
+		try {
+			return await sequence(context, value, body);
+		} catch (error) {
+			if (error instanceof jobq.ChildFailed) return sequence(context, [], fallback);
+			if (!(error instanceof jobq.StepFailed)) throw error;
+			return sequence(context, [error.step, error.message], fallback);
+		}
+	},
 	async each(context, _, label, keys, body) {
 		const load = () => Object.fromEntries(keys.map((key) => [key, 1]));
 		const loaded = await step(context, label + context.suffix, load);
@@ -76,9 +102,17 @@ const nodes = {
 		return loaded;
 	},
 	wait: ({ job }, _, name, ms) => job.suspend(name, { timeout: ms }),
-	children({ job, suffix }, _, label, bodies) {
+	children(context, _, label, bodies) {
+		const { job, suffix } = context;
 		const payloads = bodies.map((body) => [{ program: [body, suffix] }]);
-		return job.runMany(label + suffix, child, payloads);
+		const name = label + suffix;
+		return waitForChildren(context, name, job.runMany(name, child, payloads));
+	},
+	async start(context, value, label, childBody, body) {
+		const { job, suffix } = context;
+		const started = await job.start(label + suffix, child, [{ program: [childBody, suffix] }]);
+		const meanwhile = await sequence(context, value, body);
+		return [await waitForChildren(context, label + suffix, started.result()), meanwhile];
 	},
 	async pages(context, value, label, count) {
 		const { job } = context;

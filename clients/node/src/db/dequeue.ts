@@ -18,6 +18,7 @@ export type ClaimRow = [
 	steps: Record<string, unknown> | null,
 	priority: number,
 	enqueuedAt: number,
+	attemptsUsed: number,
 	flags: number,
 ];
 

@@ -40,11 +40,13 @@ export interface DefineOptions<Payload> extends Pick<
 	 */
 	parse?: (payload: Unchecked) => Payload;
 	/**
-	 * Chooses the delay before a failed job is retried. It gets the number of the failed attempt,
-	 * starting at 1, and the thrown value. It returns milliseconds or an interval such as '5 min',
-	 * or nothing to use the queue's backoff. To give up, return or throw a `Discard`: the job is
-	 * marked dead with the handler's error. If the function throws anything else or returns an
-	 * invalid delay, the worker logs that and uses the queue's backoff.
+	 * Chooses the delay before a failed job is retried. It gets the number of attempts used and the
+	 * thrown value. The count starts at 1, and again after each new workflow step. It returns
+	 * milliseconds or an interval such as '5 min', or nothing to use the queue's backoff. If it
+	 * throws or returns an invalid delay, the worker logs that and uses the queue's backoff.
+	 *
+	 * To give up, return or throw a `Discard`: the job is marked dead with the handler's error. If
+	 * the error came from a step, that step throws `StepFailed` first.
 	 *
 	 * It must not be async, and is not called for RetryIn, Snooze, Discard, a timeout or an expired
 	 * lease.

@@ -148,6 +148,7 @@ export interface Definition<Payload = Unchecked, Result = unknown> {
 	 *
 	 * Register the handler with `worker.handle()` first. That worker does not need to run. Child
 	 * jobs run one at a time, middleware is skipped, and handler errors propagate to the caller.
+	 * Nothing is retried or replayed, so a step's first error is final.
 	 *
 	 * @param payload - The job's input, stored as JSON.
 	 * @param options - The job properties, steps and signals to simulate.

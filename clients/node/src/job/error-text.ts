@@ -13,12 +13,12 @@ const TRUNCATION_MARKER = Buffer.from(' [...] ');
 // Only these properties are included. Others, such as request headers, may contain secrets.
 export const DETAIL_PROPERTIES = ['code', 'status', 'statusCode', 'detail', 'hint'];
 
-// Joins the parts with newlines. If they exceed MAX_ERROR_BYTES, the longest parts are truncated in
-// the middle, so that one long part can't crowd out the rest.
-export function joinTruncated(parts: string[]): string {
+// Joins the parts with newlines. If they exceed maxBytes, the longest parts are truncated in the
+// middle, so that one long part can't crowd out the rest.
+export function joinTruncated(parts: string[], maxBytes = MAX_ERROR_BYTES): string {
 	const texts = parts.filter(Boolean).map((part) => Buffer.from(part.replaceAll('\0', '\\x00')));
 	const order = [...texts.keys()].sort((a, b) => texts[a].length - texts[b].length);
-	let bytesLeft = MAX_ERROR_BYTES;
+	let bytesLeft = maxBytes;
 	for (const [done, i] of order.entries()) {
 		const share = Math.floor(bytesLeft / (texts.length - done));
 		if (texts[i].length > share) {
@@ -85,7 +85,7 @@ function errorParts(thrown: unknown): string[] {
 }
 
 // Formats an error so that the server can store it without truncation. The first line is a summary.
-export function errorText(error: unknown): string {
+export function errorText(error: unknown, hint: string | null = null): string {
 	try {
 		const [first, ...causes] = errorChain(error);
 		const isExplicit = first instanceof Discard || first instanceof RetryIn;
@@ -94,7 +94,7 @@ export function errorText(error: unknown): string {
 		for (const [head, ...rest] of causes.map(errorParts)) {
 			parts.push(`Caused by: ${head}`, ...rest);
 		}
-		return joinTruncated(parts);
+		return joinTruncated(hint === null ? parts : [...parts, `Hint: ${hint}`]);
 	} catch {
 		return 'the handler threw a value that cannot be converted to a string';
 	}

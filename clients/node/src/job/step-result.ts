@@ -4,6 +4,7 @@
 import { sqlstate } from '../db/database';
 import * as json from '../db/json';
 import type { Lifecycle } from './lifecycle';
+import { WorkflowError } from './outcomes';
 
 // A result as JSON text, or the message of the error that prevents serializing it.
 export type SerializedResult = { text: string } | { error: string };
@@ -31,10 +32,10 @@ export function unserializableValue(error: unknown): object {
 	};
 }
 
-// Saves the error in run.stepError, so that the job fails even if the handler catches the error.
-function recordStepError(run: Lifecycle, name: string, reason: string, cause?: unknown): Error {
+// Saves the error in run.fatalError, so that the job fails even if the handler catches the error.
+function recordFatalError(run: Lifecycle, name: string, reason: string, cause?: unknown): Error {
 	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
-	return (run.stepError ??= new Error(`${text}: ${reason}`, cause ? { cause } : {}));
+	return (run.fatalError ??= new WorkflowError(`${text}: ${reason}`, cause ? { cause } : {}));
 }
 
 // Calls store() with the result's JSON text, and returns that text.
@@ -44,12 +45,12 @@ export async function storeStep(
 	result: SerializedResult,
 	store: (text: string) => unknown,
 ): Promise<string> {
-	if ('error' in result) throw recordStepError(run, name, result.error);
+	if ('error' in result) throw recordFatalError(run, name, result.error);
 	try {
 		await store(result.text);
 	} catch (error) {
 		if (!PERMANENT_SQLSTATES.test(sqlstate(error))) throw error;
-		throw recordStepError(run, name, (error as Error).message, error);
+		throw recordFatalError(run, name, (error as Error).message, error);
 	}
 	return result.text;
 }

@@ -96,9 +96,13 @@ class InlineRunner implements JobWriter {
 	// Runs the handler inside a savepoint. This emulates a transactional handler's transaction, and
 	// keeps a failed query from aborting the test's transaction.
 	async #run(run: JobRun, definition: InternalDefinition): Promise<void> {
-		const { parse = (payload: unknown) => payload, aroundJob } = definition;
+		const { parse = (payload: unknown) => payload, aroundJob, backoff } = definition;
 		const handler = requireHandler(definition);
-		const job = createJob(run, this);
+		const job = createJob(run, this, {
+			backoff,
+			log: this.#log,
+			rollsBack: Boolean(handler.tx),
+		});
 		const work = () =>
 			run.callHandler(() => handler.run(parse(run.payload), job, handler.tx && this.#db));
 		const release = () => this.queryValue('RELEASE jobq_job');
@@ -111,7 +115,7 @@ class InlineRunner implements JobWriter {
 		} catch (error) {
 			await (handler.tx && !run.isOver ? rollBack() : release().catch(rollBack));
 			if (!run.isOver)
-				await this.#recordError(run, run.stepError ?? validateOutcome(run, error));
+				await this.#recordError(run, run.fatalError ?? validateOutcome(run, error));
 			return;
 		}
 		await release().catch(rollBack);
@@ -150,10 +154,10 @@ class InlineRunner implements JobWriter {
 	// Fails the job. Like a worker, falls back to the queue's backoff if the server rejects the
 	// delay.
 	async #fail(run: JobRun, error: unknown): Promise<void> {
-		const definition = this.#definitions.forJob(run)!;
-		const { retry, retryIn: delay } = planRetry(definition, run, error, this.#log);
+		const { backoff } = this.#definitions.forJob(run)!;
+		const { retry, retryIn: delay } = planRetry(backoff, run, error, this.#log);
 		const send = (retryIn: SqlValue) =>
-			this.#finish(run, FAIL_SQL, [errorText(error), retryIn, `${retry}`]);
+			this.#finish(run, FAIL_SQL, [errorText(error, run.errorHint), retryIn, `${retry}`]);
 		// Write the buffered updates before the savepoint, so that they survive a rollback.
 		await this.#writeUpdates(run);
 		await this.queryValue('SAVEPOINT jobq_fail');

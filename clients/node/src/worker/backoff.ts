@@ -3,29 +3,44 @@
 import { types } from 'util';
 import type { WorkerLog } from '../client/logger';
 import { intervalParam } from '../db/values';
+import { errorText } from '../job/error-text';
 import type { Registration } from '../job/handlers';
 import { Discard, RetryIn, throwIfOutcome } from '../job/outcomes';
-import type { JobRun } from './claimed-job';
+import type { JobRun, RetryPlan } from './claimed-job';
 
-interface RetryPlan {
-	retry: boolean;
-	retryIn: string | null;
-}
+type Backoff = Registration['backoff'];
 
 const NO_RETRY: RetryPlan = { retry: false, retryIn: null };
 const QUEUE_BACKOFF: RetryPlan = { retry: true, retryIn: null };
 
 // Decides how a failed job is retried. Never throws. The server validates the delay.
 export function planRetry(
-	{ backoff }: Pick<Registration, 'backoff'>,
+	backoff: Backoff,
 	run: JobRun,
 	error: unknown,
 	log: WorkerLog,
 ): RetryPlan {
-	if (error instanceof Discard || run.stepError) return NO_RETRY;
+	if (error instanceof Discard || run.fatalError) return NO_RETRY;
+	// On the last attempt, let the server give up, so that it records the right reason.
+	if (run.failedFinally) return run.isLastAttempt ? QUEUE_BACKOFF : NO_RETRY;
 	if (error instanceof RetryIn) return { retry: true, retryIn: error.delay };
+	if (!backoff) return QUEUE_BACKOFF;
+	// A step's error comes here again when it leaves the handler, but should count only once. We
+	// compare texts, because a child process sends a new copy each time.
+	const failure = `${run.attemptsUsed} ${errorText(error)}`;
+	const plans = (run.retryPlans ??= new Map<string, RetryPlan>());
+	if (!plans.has(failure)) plans.set(failure, callBackoff(backoff, run, error, log));
+	return plans.get(failure)!;
+}
+
+function callBackoff(
+	backoff: NonNullable<Backoff>,
+	run: JobRun,
+	error: unknown,
+	log: WorkerLog,
+): RetryPlan {
 	try {
-		const delay = backoff?.(run.attempt, error);
+		const delay = backoff(run.attemptsUsed, error);
 		if (delay == null) return QUEUE_BACKOFF;
 		throwIfOutcome(delay);
 		// If the function returned a promise, intervalParam() will throw below. Attach a handler

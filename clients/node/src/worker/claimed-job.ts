@@ -14,6 +14,11 @@ import type { UpdateBuffer } from '../job/update-buffer';
 import type { JobChunk } from './chunk';
 import type { QueueSlots } from './slots';
 
+export interface RetryPlan {
+	retry: boolean;
+	retryIn: string | null;
+}
+
 export class JobRun extends Lifecycle {
 	readonly id: string;
 	readonly token: string;
@@ -55,12 +60,13 @@ export class JobRun extends Lifecycle {
 	blockedJobId: string | null = null;
 	chunk: JobChunk<JobRun> | null = null;
 	timeoutTimer?: NodeJS.Timeout;
+	retryPlans: Map<string, RetryPlan> | null = null; // see planRetry()
 	#payload: unknown;
 	#enqueuedAt; // microseconds since the Unix epoch
 
 	// row comes from jobq._dequeue_any(). Its lease and timeout are in milliseconds from claimedAt.
 	constructor(row: ClaimRow, claimedAt: number) {
-		super();
+		super(row[14], row[5] - row[4] + row[14]);
 		this.id = row[0];
 		this.token = row[1];
 		this.name = row[2];
@@ -79,9 +85,9 @@ export class JobRun extends Lifecycle {
 		this.steps = row[11];
 		this.priority = row[12];
 		this.#enqueuedAt = row[13];
-		this.crashUsesAttempt = (row[14] & CRASH_USES_ATTEMPT) !== 0;
-		this.isChild = (row[14] & IS_CHILD) !== 0;
-		this.hasFinishedWaits = (row[14] & HAS_FINISHED_WAITS) !== 0;
+		this.crashUsesAttempt = (row[15] & CRASH_USES_ATTEMPT) !== 0;
+		this.isChild = (row[15] & IS_CHILD) !== 0;
+		this.hasFinishedWaits = (row[15] & HAS_FINISHED_WAITS) !== 0;
 		this.leaseExpiresAt = claimedAt + this.leaseDuration;
 	}
 

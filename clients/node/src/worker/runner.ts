@@ -6,7 +6,7 @@ import type { WorkerLog, LogFields } from '../client/logger';
 import { sleep } from '../db/connection';
 import { describeError } from '../db/hints';
 import { errorText, joinTruncated } from '../job/error-text';
-import type { Handler, HandlerFunction, Registration } from '../job/handlers';
+import type { HandlerFunction, Registration } from '../job/handlers';
 import type { AbortReason, RunOutcome } from '../job/job';
 import { runJobMiddleware } from '../job/middleware';
 import { Snooze, Discard, RetryIn, validateOutcome } from '../job/outcomes';
@@ -207,14 +207,16 @@ export class JobRunner {
 		} else this.#onHandlerSettled(run, false, result);
 	}
 
-	#callHandler(run: JobRun, { parse, handler, aroundJob }: Registration): unknown {
-		const job = createJob(run, this.results, this.maxMemory);
+	#callHandler(run: JobRun, definition: Registration): unknown {
+		const { parse, handler, aroundJob, backoff } = definition;
+		const settings = { backoff, log: this.#log, rollsBack: false, maxMemory: this.maxMemory };
+		const job = createJob(run, this.results, settings);
 		const hasTx = Boolean(handler.tx);
 		const invoke = (handle: HandlerFunction) => {
 			this.#checkCanStart(run);
 			const work = () => {
 				const value = parse ? parse(run.payload) : run.payload;
-				if (hasTx) return this.#callInTransaction(run, handler, value);
+				if (hasTx) return this.#callInTransaction(run, definition, value);
 				return run.callHandler(() =>
 					run.chunk ? run.chunk.join(run, value, job) : handle(value, job),
 				);
@@ -240,7 +242,9 @@ export class JobRunner {
 		throw new Snooze('0');
 	}
 
-	async #callInTransaction(run: JobRun, handler: Handler, value: unknown): Promise<void> {
+	async #callInTransaction(run: JobRun, definition: Registration, value: unknown): Promise<void> {
+		const { handler, backoff } = definition;
+		const settings = { backoff, log: this.#log, rollsBack: true };
 		if (run.hasPredecessor) await this.results.flush(run); // complete a group's jobs in order
 		let began = false;
 		const poolTimer = this.#startPoolTimer(run);
@@ -249,7 +253,8 @@ export class JobRunner {
 				began = true;
 				clearTimeout(poolTimer);
 				this.#checkCanStart(run);
-				return run.callHandler(() => handler.run(value, createJob(run, transaction), tx));
+				const job = createJob(run, transaction, settings);
+				return run.callHandler(() => handler.run(value, job, tx));
 			});
 		} catch (error) {
 			clearTimeout(poolTimer);
@@ -296,8 +301,8 @@ export class JobRunner {
 			run.end('timeout');
 			this.#logFailure(run, run.timeoutMessage(), { err: new Error(`${run} timed out`) });
 			const fail = () =>
-				run.stepError
-					? this.#reportStepError(run)
+				run.fatalError
+					? this.#reportFatalError(run)
 					: this.results.fail(run, run.timeoutMessage());
 			if (run.lockedByTx) run.onUnlocked = fail;
 			else fail();
@@ -380,7 +385,7 @@ export class JobRunner {
 		else if (outcome === 'released') {
 			const reason = run.presumedLost ? LEASE_NOT_RENEWED : 'the worker has stopped';
 			this.results.release(run, '0', reason);
-		} else if (run.stepError) this.#reportStepError(run);
+		} else if (run.fatalError) this.#reportFatalError(run);
 		else this.#reportError(run, value);
 		return outcome;
 	}
@@ -391,22 +396,25 @@ export class JobRunner {
 		if (run.slots.pendingCoolDowns > 0) this.releaseWaiting([run.slots]);
 	}
 
-	#reportStepError(run: JobRun): void {
-		const text = errorText(run.stepError);
-		this.#logFailure(run, text, { err: run.stepError });
+	#reportFatalError(run: JobRun): void {
+		const text = errorText(run.fatalError);
+		this.#logFailure(run, text, { err: run.fatalError });
 		this.results.fail(run, text, { retry: false });
 	}
 
 	#reportError(run: JobRun, error: unknown): void {
 		const isExplicit = error instanceof RetryIn || error instanceof Discard;
-		const text = errorText(error);
+		const text = errorText(error, run.errorHint);
 		this.#logFailure(run, text, isExplicit ? {} : { err: error });
-		this.results.fail(run, text, planRetry(this.findDefinition(run)!, run, error, this.#log));
+		const { backoff } = this.findDefinition(run)!;
+		this.results.fail(run, text, planRetry(backoff, run, error, this.#log));
 	}
 
 	#logFailure(run: JobRun, text: string, fields: LogFields): void {
-		const failed = `failed on attempt ${run.attempt} of ${run.maxAttempts}`;
-		this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)[0]}`, fields);
+		const maxAttempts = run.attempt + run.attemptLimit - run.attemptsUsed;
+		const failed = `failed on attempt ${run.attempt} of ${maxAttempts}`;
+		const hint = run.errorHint === null ? '' : `. ${run.errorHint}`;
+		this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)[0]}${hint}`, fields);
 	}
 
 	// Passes the slot to the next job in the group lease, or frees it.

@@ -4,7 +4,7 @@
 import { inspect } from 'util';
 import type { MaybeObject } from '../../db/types';
 import { DETAIL_PROPERTIES } from '../../job/error-text';
-import { Snooze, Discard, RetryIn, LeaseEnded, Suspended } from '../../job/outcomes';
+import { Snooze, Discard, RetryIn, LeaseEnded, Suspended, WorkflowError } from '../../job/outcomes';
 
 export type SerializedError =
 	string | { classIndex: number; properties: Record<string, unknown>; causes: SerializedError[] };
@@ -15,6 +15,7 @@ const ERROR_CLASSES: (new (argument: string) => Error)[] = [
 	RetryIn,
 	LeaseEnded,
 	Suspended,
+	WorkflowError,
 ];
 const COPIED_PROPERTIES = [
 	'name',

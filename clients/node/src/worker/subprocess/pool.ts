@@ -14,10 +14,10 @@ import type { MaybeObject, Resolvers, Unchecked } from '../../db/types';
 import { throwInvalid } from '../../db/values';
 import type { HandlerFunction } from '../../job/handlers';
 import type { Job, AbortReason } from '../../job/job';
-import { Snooze } from '../../job/outcomes';
+import { Snooze, WorkflowError } from '../../job/outcomes';
 import { INTERNALS, type JobFields, type RunningJob } from '../../job/running-job';
 import { unserializableValue, type SerializedResult } from '../../job/step-result';
-import { serializeError, deserializeError } from './error-serialization';
+import { serializeError, deserializeError, type SerializedError } from './error-serialization';
 import { CHILD_PROCESS_ARG } from './main';
 import {
 	JOB_FIELDS,
@@ -150,7 +150,7 @@ class HandlerProcess {
 	// Runs a job in this process. The caller must await waitUntilReady() first.
 	async run(payload: unknown, job: Job): Promise<unknown> {
 		const { lifecycle, maxMemory } = internals(job);
-		const { signal } = lifecycle;
+		const { signal, attemptsUsed, attemptLimit } = lifecycle;
 		if (!this.alive) throw this.#error;
 		if (signal.aborted) throw new Error('the job was aborted before its handler started');
 		let timer: NodeJS.Timeout | undefined;
@@ -165,7 +165,13 @@ class HandlerProcess {
 				this.#pendingRun = { resolve, reject };
 				// Without a parse function, payload and job.payload are the same object, so it is
 				// only serialized once.
-				this.#send({ run: pickJobFields(job), payload, maxMemory });
+				this.#send({
+					run: pickJobFields(job),
+					payload,
+					maxMemory,
+					attemptsUsed,
+					attemptLimit,
+				});
 				signal.addEventListener('abort', abort);
 			});
 		} finally {
@@ -270,17 +276,24 @@ class HandlerProcess {
 		// Ignore late calls from a handler whose job has already finished.
 		if (this.#job === null || message.job !== runId(this.#job)) return;
 		if ('overMemoryLimit' in message && message.overMemoryLimit) this.overMemoryLimit = true;
+		const { lifecycle, store } = internals(this.#job);
 		if ('result' in message) this.#pendingRun?.resolve(deserializeResult(message.result));
-		else if ('error' in message) this.#pendingRun?.reject(deserializeError(message.error));
-		else {
+		else if ('error' in message) {
+			const error = deserializeError(message.error);
+			if (error instanceof WorkflowError) lifecycle.fatalError ??= error;
+			lifecycle.failedFinally = message.failedFinally;
+			lifecycle.errorHint = message.errorHint;
+			this.#pendingRun?.reject(error);
+		} else {
 			const { call, args, callId } = message;
-			const { lifecycle, store } = internals(this.#job);
 			const isWait = call === 'suspend' || call === 'awaitChildren';
 			try {
 				if (isWait) lifecycle.maySuspend = true;
+				if (call === 'wouldRetry') args[0] = deserializeError(args[0] as SerializedError);
 				const target: object = call === 'setAwaitedSteps' ? lifecycle : store;
 				const methods = target as Record<typeof call, (...values: unknown[]) => unknown>;
-				this.#send({ callId, value: await methods[call](...args) });
+				const value = await methods[call](...args);
+				this.#send({ callId, value, attemptsUsed: lifecycle.attemptsUsed });
 			} catch (error) {
 				this.#send({ callId, error: serializeError(error) });
 			} finally {

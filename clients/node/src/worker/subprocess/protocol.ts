@@ -4,6 +4,7 @@
 // random ID in the property jobq.
 
 import type { AbortReason } from '../../job/job';
+import type { Lifecycle } from '../../job/lifecycle';
 import type { JobFields, JobStore } from '../../job/running-job';
 import type { SerializedResult } from '../../job/step-result';
 import type { SerializedError } from './error-serialization';
@@ -25,7 +26,8 @@ export const JOB_FIELDS: (keyof JobFields)[] = [
 ];
 
 // The methods that a child can call in the worker.
-export interface RemoteJob extends Omit<JobStore, 'runChildren'> {
+export interface RemoteJob extends Omit<JobStore, 'runChildren' | 'wouldRetry'> {
+	wouldRetry(error: SerializedError): boolean;
 	setAwaitedSteps(names: string[]): void;
 }
 
@@ -36,15 +38,19 @@ export interface RunMessage {
 	run: JobFields;
 	payload: unknown;
 	maxMemory: number | undefined;
+	attemptsUsed: number;
+	attemptLimit: number;
 }
 
 // The result is null if the handler returned undefined.
-export type HandlerOutcome = { result: SerializedResult | null } | { error: SerializedError };
+export type HandlerOutcome =
+	| { result: SerializedResult | null }
+	| ({ error: SerializedError } & Pick<Lifecycle, 'failedFinally' | 'errorHint'>);
 
 export type WorkerMessage =
 	| RunMessage
 	| { abort: AbortReason }
-	| { callId: number; value: unknown }
+	| { callId: number; value: unknown; attemptsUsed: number }
 	| { callId: number; error: SerializedError };
 
 export type ChildMessage =
