@@ -247,7 +247,7 @@ test('perform() runs child jobs and delivers the first signal that matches anyOf
 		{ name: 'no', payload: 1 },
 	]);
 	await assert.rejects(parent.perform([1, 0]), (error) => {
-		assert.equal(error.message, 'child 0 (check) is dead: Error: too small');
+		assert.equal(error.message, 'child 1 (check) is dead: Error: too small');
 		return error.children[0].result === 1;
 	});
 });

@@ -80,6 +80,7 @@ export function results(worker: Worker, pool: Pool) {
 		const prices: number[] = await job.runMany('many', price, [item]);
 		// @ts-expect-error the result is a number
 		void (await job.run('one', price, item)).length;
+		prices.push(await (await job.start('early', price, item)).result());
 		// @ts-expect-error an undeclared result is unknown
 		void (await job.run('mail', send, { to: 'ada' })).length;
 		return prices[0] + (await price.perform(item));

@@ -229,7 +229,10 @@ test('a handler can fail inside a step that its middleware has started', async (
 	const job = defineJob('wrapped', { queue: await queue(t), maxAttempts: 1 });
 	const aroundJob = [(me, next) => me.step('all', next)];
 	work(t, { [job.queue]: 1 }, [[job, () => Promise.reject(new Error('no'))]], { aroundJob });
-	await untilJobs([await job.enqueue({ query: sql })], 'dead');
+	const id = await job.enqueue({ query: sql });
+	await untilJobs([id], 'dead');
+	const [{ last_error: error }] = await sql('SELECT last_error FROM jobq.job($1)', [id]);
+	assert.match(error, /^Error: no\n +at /);
 });
 
 test('a progress update after the job commits is not treated as a lost lease', async (t) => {
@@ -238,7 +241,7 @@ test('a progress update after the job commits is not treated as a lost lease', a
 	const results = new ResultWriter({ query }, { job: assert.fail }, {});
 	t.after(() => results.close());
 	const run = new JobRun(['1', '1'], 0);
-	createJob(run, results).progress(1);
+	createJob(run, results, {}).progress(1);
 	await results.flush(run);
 	assert.equal(query.mock.callCount(), 1);
 	assert.equal(run.abortReason, null);
@@ -251,7 +254,7 @@ test('finishing a job flushes throttled progress for that job only', async (t) =
 	t.after(() => results.close());
 	const [slow, quick] = ['1', '2'].map((id) => new JobRun([id, id], 0));
 	t.mock.method(performance, 'now', () => 0); // the throttle never expires
-	const job = createJob(slow, results);
+	const job = createJob(slow, results, {});
 	job.progress(1);
 	await results.flush(slow);
 	job.progress(2);

@@ -123,5 +123,9 @@ export function runJobMiddleware(
 	};
 	const isFailure = () => run.outcome === 'failed' || run.outcome === 'timeout';
 	const onError = (error: unknown) => run.settle(true, error);
-	return run.outsideHandler(() => runMiddleware(chain, job, runHandler, isFailure, onError));
+	return run
+		.outsideHandler(() => runMiddleware(chain, job, runHandler, isFailure, onError))
+		.catch((error: unknown) => {
+			throw run.originalError(error); // middleware can have steps too
+		});
 }
