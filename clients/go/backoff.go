@@ -33,7 +33,7 @@ func (r *jobRunner) planRetry(job *Job, err error) (delay string, noRetry bool) 
 	backoff := r.handlers.forJob(job).backoff
 	// A timeout uses the queue's backoff, because the server may fail that attempt by itself.
 	if backoff == nil || job.settleError(err) != RunFailed || job.stepError() != nil ||
-		errors.As(err, &outcomeError{}) {
+		errors.As(err, new(outcomeError)) {
 		return "", false
 	}
 	defer func() {

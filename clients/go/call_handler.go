@@ -40,7 +40,7 @@ func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 }
 
 // ensureUnwrappable returns an error that is safe to pass to errors.Is and errors.As. It returns
-// err unchanged unless an Unwrap method panics, which typically happens with a typed nil pointer.
+// err unchanged unless one of its methods panics, which typically happens with a typed nil pointer.
 func ensureUnwrappable(err error) (safe error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -49,6 +49,7 @@ func ensureUnwrappable(err error) (safe error) {
 		}
 	}()
 	_ = errors.Is(err, errNotStarted) // never matches, so this unwraps the whole chain
+	_, _ = asOutcome(err)
 	return err
 }
 

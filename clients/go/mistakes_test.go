@@ -4,6 +4,7 @@ package jobq_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -163,6 +164,19 @@ func TestSnoozeReturnedAsResultIsTreatedAsError(t *testing.T) {
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return snooze, nil })
 	_, err := jobq.Perform(ctx, w, kind, 0)
 	equal(t, "Perform() error", err, snooze)
+}
+
+func TestOutcomesWorkWithErrorsAs(t *testing.T) {
+	var discard *jobq.DiscardError
+	var snooze *jobq.SnoozeError
+	var retry *jobq.RetryInError
+	err := errors.Join(jobq.Discard("never"), jobq.CoolDownQueue(time.Hour, "busy"),
+		jobq.RetryIn(time.Minute, errRollback))
+	if !errors.As(err, &discard) || !errors.As(err, &snooze) || !errors.As(err, &retry) {
+		t.Fatal("errors.As did not find every outcome")
+	}
+	equal(t, "fields", []any{discard.Reason, snooze.Delay, snooze.Reason, retry.Delay, retry.Err},
+		"[never 1h0m0s busy 1m0s rollback]")
 }
 
 func TestInvalidBackoffResultFallsBackToQueueBackoff(t *testing.T) {

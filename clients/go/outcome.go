@@ -9,8 +9,12 @@ import (
 )
 
 // outcomeError is an error that a handler returns to choose its job's outcome, such as Snooze.
-type outcomeError struct {
+type outcomeError interface {
 	error
+	outcome() requestedOutcome
+}
+
+type requestedOutcome struct {
 	action   action
 	delay    string        // formatted as a SQL interval
 	retryIn  time.Duration // the delay passed to RetryIn
@@ -27,7 +31,33 @@ const (
 	scopeGroup coolDownScope = "group"
 )
 
-func (o outcomeError) Unwrap() error { return o.error }
+// SnoozeError is the error that [Snooze], [CoolDownQueue] and [CoolDownGroup] return. Use
+// [errors.As] to recognize it in a test.
+type SnoozeError struct {
+	// How long the job waits before it runs again.
+	Delay time.Duration
+	// Why the job waits, or "" if no reason was given.
+	Reason string
+
+	coolDown coolDownScope
+}
+
+// Error returns the reason, or describes the delay if there is none.
+func (e *SnoozeError) Error() string {
+	switch {
+	case e.Reason != "":
+		return e.Reason
+	case e.coolDown == scopeNone:
+		return "snoozed for " + e.Delay.String()
+	}
+	return "the " + string(e.coolDown) + " is cooling down for " + e.Delay.String()
+}
+
+func (e *SnoozeError) outcome() requestedOutcome {
+	return requestedOutcome{
+		action: actionRelease, delay: formatInterval(e.Delay), coolDown: e.coolDown,
+	}
+}
 
 // Snooze returns an error that a handler can return to run the job again after d, without using an
 // attempt. [ExplainJob] shows the optional reason while the job waits.
@@ -42,16 +72,7 @@ func CoolDownQueue(d time.Duration, reason ...string) error { return snooze(d, s
 func CoolDownGroup(d time.Duration, reason ...string) error { return snooze(d, scopeGroup, reason) }
 
 func snooze(d time.Duration, scope coolDownScope, reason []string) error {
-	message := strings.Join(reason, " ")
-	if message == "" && scope == scopeNone {
-		message = "snoozed for " + d.String()
-	} else if message == "" {
-		message = "the " + string(scope) + " is cooling down for " + d.String()
-	}
-	return outcomeError{
-		error: errors.New(message), action: actionRelease, delay: formatInterval(d),
-		coolDown: scope,
-	}
+	return &SnoozeError{Delay: d, Reason: strings.Join(reason, " "), coolDown: scope}
 }
 
 // validateOutcome returns err unchanged, unless it requests an outcome that is invalid for this
@@ -65,7 +86,7 @@ func validateOutcome(job *Job, err error) error {
 
 // coolDownOperation returns the cool-down to send before releasing the job, or nil if there is
 // none.
-func (o outcomeError) coolDownOperation(job *Job) *operation {
+func (o requestedOutcome) coolDownOperation(job *Job) *operation {
 	switch o.coolDown {
 	case scopeQueue:
 		return &operation{job: job, action: actionCoolDown, queue: job.Queue, delay: o.delay}
@@ -78,17 +99,48 @@ func (o outcomeError) coolDownOperation(job *Job) *operation {
 
 // RetryIn returns an error that a handler can return to fail the attempt with err and retry after
 // d, overriding any backoff. If this was the last attempt, the job is marked dead.
-func RetryIn(d time.Duration, err error) error {
-	if err == nil {
-		err = errors.New("the handler requested a retry")
+func RetryIn(d time.Duration, err error) error { return &RetryInError{Delay: d, Err: err} }
+
+// RetryInError is the error that [RetryIn] returns. Use [errors.As] to recognize it in a test or in
+// middleware.
+type RetryInError struct {
+	// How long the job waits before its next attempt.
+	Delay time.Duration
+	// The error that failed the attempt. It may be nil.
+	Err error
+}
+
+// Error returns the message of Err.
+func (e *RetryInError) Error() string {
+	if e.Err == nil {
+		return "the handler requested a retry"
 	}
-	return outcomeError{error: err, action: actionFail, delay: formatInterval(d), retryIn: d}
+	return e.Err.Error()
+}
+
+// Unwrap returns Err.
+func (e *RetryInError) Unwrap() error { return e.Err }
+
+func (e *RetryInError) outcome() requestedOutcome {
+	return requestedOutcome{action: actionFail, delay: formatInterval(e.Delay), retryIn: e.Delay}
 }
 
 // Discard returns an error that a handler can return to mark the job dead, skipping any remaining
 // attempts. The reason is stored as the job's error.
-func Discard(reason string) error {
-	return outcomeError{error: errors.New(reason), action: actionFail, noRetry: true}
+func Discard(reason string) error { return &DiscardError{Reason: reason} }
+
+// DiscardError is the error that [Discard] returns. Use [errors.As] to recognize it in a test or in
+// middleware.
+type DiscardError struct {
+	// Why the job was discarded.
+	Reason string
+}
+
+// Error returns the reason.
+func (e *DiscardError) Error() string { return e.Reason }
+
+func (e *DiscardError) outcome() requestedOutcome {
+	return requestedOutcome{action: actionFail, noRetry: true}
 }
 
 // ErrSuspended means that the job must wait for a signal or child jobs. When [Job.Suspend], [Run]
@@ -140,13 +192,15 @@ func isRunEnded(err error) bool {
 
 // asOutcome extracts the outcome requested by a handler's error, and reports whether there was one.
 // An ordinary error yields actionFail.
-func asOutcome(err error) (outcomeError, bool) {
+func asOutcome(err error) (requestedOutcome, bool) {
 	if err == nil { // fast path: errors.As allocates
-		return outcomeError{}, false
+		return requestedOutcome{}, false
 	}
-	requested := outcomeError{action: actionFail}
-	found := errors.As(err, &requested)
-	return requested, found
+	var found outcomeError
+	if !errors.As(err, &found) {
+		return requestedOutcome{action: actionFail}, false
+	}
+	return found.outcome(), true
 }
 
 // outcomeResultToError normalizes the return values of a handler or step. An outcome returned as
@@ -154,7 +208,7 @@ func asOutcome(err error) (outcomeError, bool) {
 // job by accident.
 func outcomeResultToError[T any](result T, err error) (T, error) {
 	if returned, ok := any(result).(error); ok && err == nil &&
-		errors.As(returned, &outcomeError{}) {
+		errors.As(returned, new(outcomeError)) {
 		var zero T
 		return zero, returned
 	}

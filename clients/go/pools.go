@@ -109,7 +109,7 @@ func (ps *poolMonitor) handleClosed(job *Job, err error) error {
 		ps.log.Error("the worker is shutting down: "+err.Error(), "worker", ps.name)
 		ps.state.fail(err)
 	}
-	return outcomeError{error: err, action: actionRelease, delay: formatInterval(time.Second)}
+	return fmt.Errorf("%w%.0w", err, Snooze(time.Second, err.Error())) // %.0w omits the message
 }
 
 // checkSizes logs a warning for each pool that is smaller than its queues' total concurrency.
