@@ -1,18 +1,22 @@
 package jobq
 
 import (
-	"errors"
+	"context"
 	"fmt"
+	"slices"
 	"time"
 )
 
 const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the longest delay for jobq.fail
 
-// BackoffFunc decides when a failed job is retried. It gets the number of the failed attempt,
-// starting at 1, and the handler's error.
+// BackoffFunc decides when a failed job is retried. It gets the number of attempts used and the
+// handler's error. The count starts at 1, and again after each new workflow step.
 //
 // It returns [RetryIn] to choose the delay, [Discard] to give up and mark the job dead, or nil to
 // use the queue's backoff. In each case, the job stores the handler's error.
+//
+// If a step fails, the function gets the step's error, and is not called again when the handler
+// returns or wraps that error. If it gives up, the step returns a [*StepFailed].
 //
 // If it panics, returns any other error, or chooses a delay that is negative or over 100 years, the
 // worker logs that and uses the queue's backoff. It must be safe for concurrent use.
@@ -26,16 +30,56 @@ func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
 	return d
 }
 
-// planRetry calls the job's backoff function, if it applies to this error. It returns the delay
-// as an interval, or "" for the queue's backoff. The caller must not hold mu, because this runs
-// application code.
-func (r *jobRunner) planRetry(job *Job, err error) (delay string, noRetry bool) {
-	backoff := r.handlers.forJob(job).backoff
-	// A timeout uses the queue's backoff, because the server may fail that attempt by itself.
-	if backoff == nil || job.settleError(err) != RunFailed || job.stepError() != nil ||
-		errors.As(err, new(outcomeError)) {
-		return "", false
+// retryPlan says how a failed job is retried.
+type retryPlan struct {
+	delay        string // an interval, or "" for the queue's backoff
+	noRetry      bool
+	attemptsUsed int32 // the count that the backoff function received
+}
+
+// wouldRetry reports whether the job would be retried if the current step's error failed it now.
+func (j *Job) wouldRetry(ctx context.Context, err error) bool {
+	if j.IsLastAttempt() { // always true in Perform
+		return false
 	}
+	plan := j.planRetry(err)
+	j.scope(ctx).retryPlan = &plan // nobody reads this until the step has become a failedCall
+	return !plan.noRetry
+}
+
+// planRetry decides how the job is retried after this error. The caller must not hold mu, because
+// this runs application code.
+func (j *Job) planRetry(err error) retryPlan {
+	requested, isExplicit := asOutcome(err)
+	backoff, attemptsUsed := j.runner.handlers.forJob(j).backoff, j.attemptsUsed.Load()
+	switch {
+	case requested.noRetry || j.fatalError() != nil:
+		return retryPlan{noRetry: true}
+	case j.failedFinally.Load():
+		// On the last attempt, let the server give up, so that it records the right reason.
+		return retryPlan{noRetry: !j.IsLastAttempt()}
+	case isExplicit || backoff == nil:
+		return retryPlan{delay: requested.delay}
+	}
+	// A step's error comes here again when it leaves the handler, but should count only once.
+	j.mu.Lock()
+	calls := slices.Clone(j.failedCalls)
+	j.mu.Unlock()
+	for _, call := range calls {
+		if call.step == nil || call.step.retryPlan == nil {
+			continue
+		}
+		if plan := *call.step.retryPlan; plan.attemptsUsed == attemptsUsed && wraps(err, call.err) {
+			return plan
+		}
+	}
+	delay, noRetry := j.runner.callBackoff(j, backoff, int(attemptsUsed), err)
+	return retryPlan{delay, noRetry, attemptsUsed}
+}
+
+func (r *jobRunner) callBackoff(
+	job *Job, backoff BackoffFunc, attemptsUsed int, err error,
+) (delay string, noRetry bool) {
 	defer func() {
 		if p := recover(); p != nil {
 			job.log(r.log.Error,
@@ -43,7 +87,7 @@ func (r *jobRunner) planRetry(job *Job, err error) (delay string, noRetry bool) 
 				"err", panicError(p))
 		}
 	}()
-	choice := backoff(job.Attempt, err)
+	choice := backoff(attemptsUsed, err)
 	requested, isOutcome := asOutcome(choice)
 	switch {
 	case choice == nil:

@@ -9,7 +9,8 @@ import (
 
 // callHandler runs the job's middleware and handler, converting a panic into an error. If the
 // handler fails, it also calls the backoff function. The result and error are stored through
-// pointers so that they are set even if the handler calls runtime.Goexit.
+// pointers so that they are set even if the handler calls runtime.Goexit. inspectStack relies on
+// this method's name.
 func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 	returned := false
 	defer func() {
@@ -21,11 +22,12 @@ func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 		} else if *err != nil && job.runner != nil {
 			*err = validateOutcome(job, *err)
 		}
-		if stepErr := job.stepError(); stepErr != nil {
-			*result, *err = nil, stepErr
+		if fatalErr := job.fatalError(); fatalErr != nil {
+			*result, *err = nil, fatalErr
 		}
-		if *err != nil && job.runner != nil {
-			job.retryIn, job.noRetry = r.planRetry(job, *err)
+		// A timeout uses the queue's backoff, because the server may fail that attempt by itself.
+		if *err != nil && job.runner != nil && job.settleError(*err) == RunFailed {
+			job.retryPlan = job.planRetry(*err)
 		}
 	}()
 	if h := r.handlers.forJob(job); len(h.middleware) > 0 && job.runner != nil {
@@ -34,7 +36,7 @@ func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 		*result, *err = h.run(job.ctx, job)
 	}
 	if *err != nil {
-		*err = ensureUnwrappable(*err)
+		*err = job.originalError(ensureUnwrappable(*err)) // middleware can have steps too
 	}
 	returned = true
 }

@@ -16,25 +16,31 @@ const checkpointStep = "jobq.checkpoint"
 // can still save one after the handler was aborted, even though ctx is cancelled.
 //
 // It returns an error if the value is too large or cannot be encoded, and [ErrLost] if the lease
-// was lost. The previous checkpoint then remains.
+// was lost. It also fails after a step's error that is not a [StepFailed], so that the job cannot
+// move past that step. The previous checkpoint then remains.
 func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 	text, err := encodeCheckpoint(value)
 	if err != nil {
 		return err
 	}
-	return j.saveCheckpoint(ctx, func(context.Context) error {
+	return j.guard(j.saveCheckpoint(ctx, func(context.Context) error {
+		tx := j.tx.Load()
+		if _, err := j.usedNames().failures.save(j, tx); err != nil {
+			return err
+		}
 		// Serialize concurrent calls so that the cached value matches the one on the server.
 		j.checkpointMu.Lock()
 		defer j.checkpointMu.Unlock()
-		_, err := j.execute(j.tx.Load(),
+		_, err := j.execute(tx,
 			&operation{action: actionCheckpoint, text: checkpointStep, value: text},
 			"SELECT jobq.step($1, $2, $3, $4::text::jsonb, 'replace')::text, NULL",
 			checkpointStep, string(text))
 		if err == nil {
 			j.checkpoint.Store(&text)
+			j.onSaved(tx, checkpointStep)
 		}
 		return err
-	})
+	}))
 }
 
 // Checkpoint returns the latest value that [Job.SaveCheckpoint] has stored in this run or an

@@ -1,11 +1,22 @@
 package jobq
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
+)
+
+const (
+	// The children's IDs are saved as a step with this prefix, so that no other step can read them.
+	childrenPrefix = "jobq.children:"
+
+	// The errors of one call's children share this space, so that they can be saved.
+	maxChildErrorsBytes = 65536
+	minChildErrorBytes  = 100
 )
 
 // Child is a child job's outcome, as listed in [ChildFailed].
@@ -16,16 +27,23 @@ type Child struct {
 	State MemberState
 	// The handler's return value, if the job has completed.
 	Result json.RawMessage
-	// The error message, if the child is dead.
+	// The error message, if the child is dead. It is shortened if many children have failed.
 	Error string
 }
 
-// ChildFailed is returned by [Run] and [RunMany] when a child job finishes without completing.
+// ChildFailed is returned by [Run], [RunMany] and [ChildHandle.Result] when a child job finishes
+// without completing.
+//
+// Once the handler goes on to another step, wait or checkpoint, the failure is saved, and every
+// replay gets the same ChildFailed, even if the child has been retried. If the handler returns a
+// saved failure, the job is marked dead.
 type ChildFailed struct {
 	// The child jobs' name.
 	Name string
 	// Every child's outcome in payload order, including the results of those that completed.
 	Children []Child
+
+	isSaved atomic.Bool // a retry would not change it
 }
 
 // Error describes the first child that did not complete.
@@ -68,31 +86,188 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[
 func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definition[T],
 	payloads []T,
 	options ...ChildOption) ([]R, error) {
-	run := func(step string) (children []Child, err error) {
-		find := func() (bool, error) {
-			children, err = job.findChildren(step)
-			return children != nil, err
-		}
-		err = job.checkedWait(ctx, find, func() error {
-			children, err = child.runChildren(ctx, job, step, payloads, options)
-			return err
-		})
-		return children, err
-	}
-	children, err := withUniqueStepName(ctx, job, step, run)
+	name, err := job.qualifyName(ctx, step)
 	if err != nil {
+		return nil, err
+	}
+	step = childrenPrefix + name
+	children, err := job.childOutcomes(ctx, step, child.name,
+		func() error { return job.useName(job.usedNames(), name) },
+		func() ([]Child, error) { return child.runChildren(ctx, job, step, payloads, options) })
+	if children == nil && err != nil {
 		return nil, err
 	}
 	results := make([]R, len(children))
 	for i, info := range children {
-		if info.State != MemberCompleted {
-			err = &ChildFailed{child.name, children}
-		} else if err := json.Unmarshal(coalesce(info.Result,
-			[]byte("null")), &results[i]); err != nil {
-			return nil, fmt.Errorf("cannot decode the result of child %d: %w", info.ID, err)
+		if err := info.decodeResult(&results[i]); err != nil {
+			return nil, err
 		}
 	}
 	return results, err
+}
+
+// decodeResult leaves target unchanged unless the child has completed with a result.
+func (c Child) decodeResult(target any) error {
+	if c.State != MemberCompleted {
+		return nil
+	}
+	if err := json.Unmarshal(coalesce(c.Result, []byte("null")), target); err != nil {
+		return fmt.Errorf("cannot decode the result of child %d: %w", c.ID, err)
+	}
+	return nil
+}
+
+// ChildHandle is a child job that [Start] has enqueued. R is the type of its result.
+type ChildHandle[R any] struct {
+	job        *Job
+	step, name string
+	wait       func() ([]Child, error)
+	finished   atomic.Pointer[finishedChild] // nil until Result has seen the child finish
+}
+
+type finishedChild struct {
+	Child
+	err error
+}
+
+// Start enqueues one child job as a named step, without waiting for it. R is the type of the
+// child's result.
+//
+// To run different jobs in parallel, start them all, and then call each [ChildHandle.Result] in
+// turn. The child is cancelled if the parent is, but keeps running if the parent completes or
+// fails. If the child cannot be enqueued, Start returns an error, which fails the attempt.
+func Start[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payload T,
+	options ...ChildOption) (*ChildHandle[R], error) {
+	handle := &ChildHandle[R]{job: job, name: child.name}
+	handle.wait = func() ([]Child, error) {
+		return job.awaitChildren(handle.step, []byte("[]"), child.queue)
+	}
+	err := job.namedStep(ctx, step, func(ctx context.Context, name string) error {
+		handle.step = childrenPrefix + name
+		if _, spawned := job.storedStep(handle.step); spawned {
+			return nil
+		}
+		tx := job.tx.Load()
+		if err := job.goOn(tx); err != nil {
+			return err
+		}
+		if job.runner == nil {
+			children, err := child.performChildren(ctx, job, []T{payload})
+			handle.wait = func() ([]Child, error) { return children, nil }
+			return err
+		}
+		return child.serializeChildren(ctx, []T{payload}, options, func(jobs []byte) error {
+			_, err := job.spawn(tx,
+				operation{action: actionSpawn, text: handle.step, value: jobs, queue: child.queue},
+				`SELECT `+spawnSQL+`, NULL FROM `+spawnArgumentsSQL)
+			return err
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	return handle, nil
+}
+
+// Result waits for the child job, and returns its result.
+//
+// While the child runs, Result returns [ErrSuspended], as [Run] does. A job can wait for only one
+// thing at a time, so do not call it from parallel goroutines. It returns a [*ChildFailed] if the
+// child did not complete.
+func (h *ChildHandle[R]) Result(ctx context.Context) (result R, err error) {
+	child := h.finished.Load()
+	if child == nil {
+		// A step's outer context would make the wait block on that step.
+		if _, err := h.job.qualifyName(ctx, ""); err != nil {
+			return result, err
+		}
+		children, err := h.job.childOutcomes(ctx, h.step, h.name,
+			func() error { return nil }, h.wait)
+		if children == nil {
+			return result, err
+		}
+		child = &finishedChild{children[0], err}
+		h.finished.Store(child)
+	}
+	if child.err != nil {
+		return result, child.err
+	}
+	err = child.decodeResult(&result)
+	return result, err
+}
+
+// childOutcomes returns the outcomes of the children that are saved under this step name, along
+// with a ChildFailed if any did not complete. It calls onBegin once the wait may start, and then
+// wait, unless the children finished in an earlier run.
+func (j *Job) childOutcomes(ctx context.Context, step, childName string, onBegin func() error,
+	wait func() ([]Child, error)) (children []Child, err error) {
+	var saved []failedChild
+	find := func() (_ bool, err error) {
+		if err = onBegin(); err != nil {
+			return false, err
+		}
+		if stored, ok := j.storedStep(failurePrefix + step); ok {
+			_ = json.Unmarshal(stored, &saved)
+		}
+		children, err = j.findChildren(step, saved)
+		return children != nil, err
+	}
+	send := func() (err error) {
+		children, err = wait()
+		return err
+	}
+	if err := j.checkedWait(ctx, find, send); err != nil {
+		return nil, err
+	}
+	failure, failed := finalFailure{name: step}, saved
+	if saved == nil {
+		if failed = failedChildren(children); failed == nil {
+			return children, nil
+		}
+		failure.unsaved = failed
+	}
+	childFailed := &ChildFailed{Name: childName, Children: withFailures(children, failed)}
+	childFailed.isSaved.Store(saved != nil)
+	failure.err = childFailed
+	return childFailed.Children, j.usedNames().failures.add(failure)
+}
+
+// failedChild is the form in which a child that did not complete is saved.
+type failedChild struct {
+	ID    int64       `json:"id,string"`
+	State MemberState `json:"state"`
+	Error *string     `json:"error"`
+}
+
+func failedChildren(children []Child) (failed []failedChild) {
+	for _, child := range children {
+		if child.State != MemberCompleted {
+			failed = append(failed, failedChild{child.ID, child.State, &child.Error})
+		}
+	}
+	for i, child := range failed {
+		text := joinWithin(max(maxChildErrorsBytes/len(failed), minChildErrorBytes), *child.Error)
+		if failed[i].Error = &text; text == "" {
+			failed[i].Error = nil
+		}
+	}
+	return failed
+}
+
+// withFailures replaces the children's current outcomes with these failures.
+func withFailures(children []Child, failed []failedChild) []Child {
+	byID := map[int64]failedChild{}
+	for _, child := range failed {
+		byID[child.ID] = child
+	}
+	for i, child := range children {
+		if failure, ok := byID[child.ID]; ok {
+			if children[i] = (Child{ID: child.ID, State: failure.State}); failure.Error != nil {
+				children[i].Error = *failure.Error
+			}
+		}
+	}
+	return children
 }
 
 // runChildren spawns the child jobs, unless an earlier run already did, and returns their outcomes.
@@ -102,23 +277,20 @@ func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, p
 	if job.runner == nil {
 		return d.performChildren(ctx, job, payloads)
 	}
-	var resp operationResponse
 	if _, spawned := job.storedStep(step); spawned {
-		resp, err = job.awaitChildren(step, []byte("[]"), d.queue)
-	} else if len(payloads) > 0 {
-		err = d.serializeChildren(ctx, payloads, options,
-			func(jobs []byte) (err error) {
-				resp, err = job.awaitChildren(step, jobs, d.queue)
-				return err
-			})
+		return job.awaitChildren(step, []byte("[]"), d.queue)
 	}
-	if err == nil {
-		err = job.checkSuspended(resp.status)
+	if len(payloads) == 0 {
+		return nil, nil
 	}
-	if err == nil && resp.status != "" {
-		err = json.Unmarshal(resp.value, &children)
-	}
-	return children, err
+	var suspended error // hidden from middleware, which would mistake it for a failed enqueue
+	err = d.serializeChildren(ctx, payloads, options, func(jobs []byte) (err error) {
+		if children, err = job.awaitChildren(step, jobs, d.queue); isRefusal(err) {
+			suspended, err = err, nil
+		}
+		return err
+	})
+	return children, cmp.Or(err, suspended)
 }
 
 // serializeChildren builds the "jobs" argument for jobq.spawn and passes it to send, which runs
@@ -159,17 +331,42 @@ const awaitChildrenSQL = `LATERAL (
 		WITH ORDINALITY a(status, job_id, state, result, error, i)
 	WHERE NOT jobq._can_create_queue(q)) c`
 
-// awaitChildren calls jobq.spawn and jobq.await. If the children's queue does not exist and the
-// role may create queues, it creates the queue and retries.
-func (j *Job) awaitChildren(step string, jobs []byte, queue string) (operationResponse, error) {
-	tx := j.tx.Load()
+// spawnSQL is like awaitChildrenSQL, but is an expression for the status, and does not wait.
+const spawnSQL = `CASE WHEN NOT jobq._can_create_queue(q)
+	THEN jobq.spawn(j, t, step, jobs::jsonb)::text END`
+
+// spawnArgumentsSQL is a FROM item with the arguments of either statement, for a single job.
+const spawnArgumentsSQL = `(VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text))
+	x(j, t, step, jobs, q)`
+
+// awaitChildren calls jobq.spawn and jobq.await. It returns ErrSuspended if the children have not
+// all finished.
+func (j *Job) awaitChildren(step string, jobs []byte, queue string) (children []Child, err error) {
+	resp, err := j.spawn(j.tx.Load(),
+		operation{action: actionAwait, text: step, value: jobs, queue: queue},
+		`SELECT status, children FROM `+spawnArgumentsSQL+`, `+awaitChildrenSQL)
+	if err == nil {
+		err = j.checkSuspended(resp.status)
+	}
+	if err == nil && resp.status != "" {
+		err = json.Unmarshal(resp.value, &children)
+	}
+	return children, err
+}
+
+// spawn sends a request that enqueues child jobs. If their queue does not exist and the role may
+// create queues, it creates the queue and retries.
+func (j *Job) spawn(
+	tx *jobTransaction, request operation, query string,
+) (operationResponse, error) {
+	step, queue := request.text, request.queue
 	send := func() (operationResponse, error) {
-		return j.execute(tx,
-			&operation{action: actionAwait, text: step, value: jobs, queue: queue},
-			`SELECT status, children
-			FROM (VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text)) x(j, t, step, jobs, q), `+
-				awaitChildrenSQL,
-			step, string(jobs), queue)
+		fresh := request // the results loop owns each operation that it gets
+		resp, err := j.execute(tx, &fresh, query, step, string(request.value), queue)
+		if err == nil && resp.status != "" {
+			j.onSaved(tx, step)
+		}
+		return resp, err
 	}
 	resp, err := send()
 	if err != nil || resp.status != "" {
@@ -186,8 +383,8 @@ func (j *Job) awaitChildren(step string, jobs []byte, queue string) (operationRe
 	return send()
 }
 
-// performChildren implements RunMany under Perform. It runs the children sequentially, without
-// retries.
+// performChildren implements RunMany and Start under Perform. It runs the children sequentially,
+// without retries.
 func (d Definition[T]) performChildren(
 	ctx context.Context, parent *Job, payloads []T,
 ) (children []Child, err error) {
@@ -195,14 +392,14 @@ func (d Definition[T]) performChildren(
 		return nil, noHandlerError(d.name)
 	}
 	asChild := performOption(func(p *performConfig) { p.signals, p.isChild = parent.signals, true })
-	for _, payload := range payloads {
-		child := Child{State: MemberCompleted}
+	for i, payload := range payloads {
+		child := Child{ID: int64(i), State: MemberCompleted}
 		result, err := Perform(ctx, parent.performWorker, d, payload, asChild)
 		child.Result = asStored(coalesce(result, []byte("null")))
 		if errors.Is(err, ErrSuspended) {
 			return nil, parent.checkSuspended(statusSuspended)
 		} else if err != nil {
-			child = Child{State: MemberDead, Error: err.Error()}
+			child = Child{ID: child.ID, State: MemberDead, Error: err.Error()}
 		}
 		children = append(children, child)
 	}

@@ -119,7 +119,9 @@ func (j *Job) parse(line []byte, previous *Job) (hasTimeout bool) {
 	j.Queue, j.GroupKey = v.nextString(previous.Queue), v.nextString(previous.GroupKey)
 	j.headers, j.steps = bytes.Clone(v.nextNullable()), bytes.Clone(v.nextNullable())
 	j.Priority, j.EnqueuedAt = int(v.nextInt()), time.UnixMicro(v.nextInt())
-	flags := v.nextInt()
+	attemptsUsed, flags := int32(v.nextInt()), v.nextInt()
+	j.attemptsUsed.Store(attemptsUsed)
+	j.attemptLimit = int32(j.MaxAttempts-j.Attempt) + attemptsUsed
 	j.crashUsesAttempt, j.isChild = flags&flagCrashUsesAttempt != 0, flags&flagChild != 0
 	j.hasFinishedWaits = flags&flagFinishedWaits != 0
 	return remaining != nil

@@ -26,7 +26,7 @@
 //
 // A failed job is retried with exponential backoff, for up to 25 attempts by default. Jobs can run
 // more than once, so make handlers idempotent, or use [HandleTx] for database writes. Build durable
-// workflows with [Step], [Job.Suspend] and [RunMany], and resume long jobs with
+// workflows with [Step], [Job.Suspend], [RunMany] and [Start], and resume long jobs with
 // [Job.SaveCheckpoint].
 //
 // # Managing queues

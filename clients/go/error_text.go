@@ -36,6 +36,14 @@ func errorText(err error) string {
 	return joinTruncated(parts...)
 }
 
+// failureText is like errorText, but adds the hint of a handler that has returned.
+func (j *Job) failureText(err error) string {
+	if j.errorHint == "" {
+		return errorText(err)
+	}
+	return joinTruncated(errorText(err), "Hint: "+j.errorHint)
+}
+
 // errorMessage returns an error's message, without the stack trace of a panic.
 func errorMessage(err error) string {
 	message, _, _ := strings.Cut(fmt.Sprint(err), "\ngoroutine ")
@@ -67,16 +75,19 @@ func rootCauses(err error) (roots []string) {
 	return roots
 }
 
-// joinTruncated joins the parts with newlines. To fit in maxErrorBytes, it cuts the middle out of
-// the longest parts, so that one long part cannot crowd out the others.
-func joinTruncated(parts ...string) string {
+// joinTruncated is joinWithin for a job's error.
+func joinTruncated(parts ...string) string { return joinWithin(maxErrorBytes, parts...) }
+
+// joinWithin joins the parts with newlines. To fit in maxBytes, it cuts the middle out of the
+// longest parts, so that one long part cannot crowd out the others.
+func joinWithin(maxBytes int, parts ...string) string {
 	const marker = " [...] "
 	order := make([]int, len(parts))
 	for i, part := range parts {
 		order[i], parts[i] = i, strings.ReplaceAll(strings.ToValidUTF8(part, "?"), "\x00", `\x00`)
 	}
 	slices.SortFunc(order, func(a, b int) int { return len(parts[a]) - len(parts[b]) })
-	bytesLeft := maxErrorBytes
+	bytesLeft := maxBytes
 	for done, i := range order {
 		if share := bytesLeft / (len(parts) - done); len(parts[i]) > share {
 			half := (share - len(marker)) / 2

@@ -102,7 +102,7 @@ func ExampleRunMany() {
 	}
 	// Output:
 	// "[3 4] declined", <nil>
-	// , child 0 (price) is dead: no such item
+	// , child 1 (price) is dead: no such item
 }
 
 // A unique key deduplicates jobs while the first one is waiting or running.
@@ -288,6 +288,70 @@ func ExampleStep() {
 	// reserving tea
 	// woken
 	// shipping from shelf 12
+}
+
+// This saga cancels its booking once the payment has failed for good. After any other error, the
+// job is retried, and the booking stays.
+func ExampleStepFailed() {
+	trip := jobq.Define[string]("trip", "trips")
+	worker := jobq.NewWorker("", jobq.Queues{"trips": 1})
+	jobq.Handle(worker, trip, func(ctx context.Context, city string, job *jobq.Job) (any, error) {
+		room, err := jobq.Step(ctx, job, "book", func(context.Context) (int, error) { return 12, nil })
+		if err != nil {
+			return nil, err
+		}
+		_, err = jobq.Step(ctx, job, "pay", func(context.Context) (any, error) {
+			return nil, jobq.Discard("card declined")
+		})
+		var failed *jobq.StepFailed
+		if errors.As(err, &failed) {
+			if _, err := jobq.Step(ctx, job, "cancel", func(context.Context) (any, error) {
+				return fmt.Printf("cancelling room %d because %q failed\n", room, failed.Step)
+			}); err != nil {
+				return nil, err
+			}
+		}
+		return nil, err
+	})
+
+	_, err := jobq.Perform(ctx, worker, trip, "Oslo")
+	fmt.Println(err)
+	// Output:
+	// cancelling room 12 because "pay" failed
+	// card declined
+}
+
+// This job runs two different child jobs in parallel.
+func ExampleStart() {
+	resize := jobq.Define[string]("resize", "videos")
+	measure := jobq.Define[string]("measure", "videos")
+	publish := jobq.Define[string]("publish", "videos")
+	worker := jobq.NewWorker("", jobq.Queues{"videos": 2})
+	jobq.Handle(worker, resize, func(_ context.Context, video string, _ *jobq.Job) (any, error) {
+		return video + ".png", nil
+	})
+	jobq.Handle(worker, measure, func(context.Context, string, *jobq.Job) (any, error) {
+		return 90, nil
+	})
+	jobq.Handle(worker, publish, func(ctx context.Context, video string, job *jobq.Job) (any, error) {
+		thumbnail, err := jobq.Start[string](ctx, job, "resize", resize, video)
+		if err != nil {
+			return nil, err
+		}
+		length, err := jobq.Start[int](ctx, job, "measure", measure, video)
+		if err != nil {
+			return nil, err
+		}
+		image, err := thumbnail.Result(ctx)
+		if err != nil {
+			return nil, err
+		}
+		seconds, err := length.Result(ctx)
+		return fmt.Sprintf("%s, %d s", image, seconds), err
+	})
+
+	fmt.Println(string(must(jobq.Perform(ctx, worker, publish, "cat"))))
+	// Output: "cat.png, 90 s"
 }
 
 // Follow reads the job log, while the job runs or afterward.

@@ -38,3 +38,16 @@ func GenericPlans(w *Worker) (plans int64, err error) {
 		nil, func(row [][]byte) { plans = decodeInt(row[0]) })
 	return plans, err
 }
+
+// IsWaiting reports whether the job has an open wait.
+func IsWaiting(j *Job) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.openWait != nil
+}
+
+// OnHandlerGoroutine reports whether a wait on this goroutine would be sent without a delay.
+func OnHandlerGoroutine() bool {
+	_, found := inspectStack()
+	return found
+}

@@ -1,7 +1,6 @@
 package jobq
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -154,10 +153,9 @@ func (in *inlineRunner) run(job *Job) {
 		if !isExplicit && in.handlerErr == nil {
 			in.handlerErr = &HandlerError{fmt.Sprintf("%v failed: %v", job, err), err}
 		}
-		delay := cmp.Or(requested.delay, job.retryIn)
-		retry := !requested.noRetry && !job.noRetry && job.stepError() == nil
+		retry := !requested.noRetry && !job.retryPlan.noRetry
 		in.queryValue("SELECT jobq.fail($1, $2, $3, nullif($4, '')::interval, retry => $5)::text",
-			job.ID, job.Token, errorText(err), delay, retry)
+			job.ID, job.Token, job.failureText(err), job.retryPlan.delay, retry)
 	}
 }
 

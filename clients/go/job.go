@@ -26,7 +26,8 @@ type Job struct {
 	GroupKey string
 	// The attempt number, starting at 1.
 	Attempt int
-	// The maximum number of attempts, including the first.
+	// The maximum number of attempts, including the first, as of the start of this run. To detect
+	// the last attempt, use IsLastAttempt.
 	MaxAttempts int
 	// The job's priority. Lower numbers start first.
 	Priority int
@@ -36,8 +37,7 @@ type Job struct {
 	payload, headers, steps []byte // raw JSON, or nil if absent
 
 	names         atomic.Pointer[usedNames] // nil until the first step or wait
-	noRetry       bool                      // the backoff function returned Discard
-	retryIn       string                    // the backoff function's delay, as an interval
+	retryPlan     retryPlan                 // set once the handler has failed
 	signals       []Signals                 // simulated signals; only set by Perform
 	performWorker *Worker                   // provides handlers for child jobs under Perform
 
@@ -69,14 +69,15 @@ type Job struct {
 	claimedAt      time.Time
 	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
 	leaseDuration  time.Duration
-	leaseExpiresAt time.Time     // when the lease expires, by the local clock
-	timeout        time.Duration // time from the claim to the deadline
-	previous, next *Job          // links in leaseTracker's circular list
-	nextInGroup    *Job          // the next job in the same group lease
-	blockedJobID   int64         // ID of a job in the same group that must wait for this handler
-	outcomeOp      operation     // records the job's outcome
-	updates        *updateBuffer // nil until the first buffered update
-	member         *chunkMember  // nil unless the job is running in a chunk
+	leaseExpiresAt time.Time       // when the lease expires, by the local clock
+	timeout        time.Duration   // time from the claim to the deadline
+	previous, next *Job            // links in leaseTracker's circular list
+	nextInGroup    *Job            // the next job in the same group lease
+	blockedJobID   int64           // ID of a job in the same group that must wait for this handler
+	outcomeOp      operation       // records the job's outcome
+	updates        *updateBuffer   // nil until the first buffered update
+	refusals       *refusalCounter // nil until a call is refused or fails finally
+	member         *chunkMember    // nil unless the job is running in a chunk
 }
 
 // Reason reports why the handler's context was cancelled, or "" if it is still live.
@@ -94,6 +95,10 @@ func (j *Job) Outcome() RunOutcome {
 	defer j.mu.Unlock()
 	return j.outcome
 }
+
+// IsLastAttempt reports whether an error would now use the job's last attempt. Unlike comparing
+// Attempt with MaxAttempts, this takes into account that saving a step restores the attempts.
+func (j *Job) IsLastAttempt() bool { return j.attemptsUsed.Load() >= j.attemptLimit }
 
 // Deadline returns when the attempt times out, by the local clock, or false if the job has no
 // timeout. The handler's context has the same deadline.
@@ -128,9 +133,15 @@ func (j *Job) Progress(value any) error {
 // name as an idempotency key for external services. In a transactional handler, steps commit or
 // roll back with the transaction.
 //
-// Names must be unique within the job, so include an index in loops. Nested steps, waits and child
-// jobs must use the context passed to do. Using an outer context is an error, except for a step in
-// another goroutine, which then runs as a sibling.
+// Names must be unique within the job, so include an index in loops. They can have up to 230 bytes,
+// and must not start with "jobq.". A name that breaks these rules marks the job dead. Nested steps,
+// waits and child jobs must use the context passed to do. Using an outer context is an error,
+// except for a step in another goroutine, which then runs as a sibling.
+//
+// If do returns an error or panics, Step returns an error. The attempt then fails even if the
+// handler ignores that error, unless it retries the same step at once. Only when the step has
+// failed for good does Step return a [*StepFailed], after which the handler can go on. To give up
+// without a retry, return [Discard] from do.
 //
 // Steps can run in parallel goroutines. Before the job fails or suspends, the running steps finish
 // and are saved. Once the job is suspended or aborted, or its handler has failed, Step returns an
@@ -141,43 +152,90 @@ func (j *Job) Progress(value any) error {
 // cannot make that round trip. The job is then marked dead without a retry, even if the handler
 // ignores the error.
 func Step[T any](ctx context.Context, job *Job, name string,
-	do func(context.Context) (T, error)) (T, error) {
-	return withUniqueStepName(ctx, job, name, func(name string) (result T, err error) {
-		err = job.step(ctx, name, func(ctx context.Context) error {
-			result, err = runStep(ctx, job, name, do)
-			return err
-		})
-		return result, err
+	do func(context.Context) (T, error)) (result T, err error) {
+	err = job.namedStep(ctx, name, func(ctx context.Context, fullName string) (err error) {
+		result, err = runStep(ctx, job, fullName, name, do)
+		return err
 	})
+	return result, err
 }
 
-func runStep[T any](ctx context.Context, job *Job, name string,
+func runStep[T any](ctx context.Context, job *Job, name, localName string,
 	do func(context.Context) (T, error)) (result T, err error) {
+	// Capture the transaction now. If the step function is still running when this transaction
+	// ends, its result must not be saved in a later transaction.
+	tx, failures := job.tx.Load(), &job.usedNames().failures
+	if err = failures.checkRetry(job, name); err != nil {
+		return result, err
+	}
 	if stored, ok := job.storedStep(name); ok {
 		if err = json.Unmarshal(stored, &result); err != nil {
 			err = fmt.Errorf("cannot decode the stored result of step %q: %w", name, err)
 		}
 		return result, err
 	}
-	// Capture the transaction now. If the step function is still running when this transaction
-	// ends, its result must not be saved in a later transaction.
-	tx := job.tx.Load()
-	if result, err = outcomeResultToError(do(ctx)); err != nil {
+	if stored, ok := job.storedStep(failurePrefix + name); ok {
+		failed := &StepFailed{Step: localName}
+		_ = json.Unmarshal(stored, &failed.Message)
+		failed.original = Discard(
+			fmt.Sprintf("step %q failed in an earlier run: %s", name, failed.Message))
+		return result, failures.add(finalFailure{name: name, err: failed})
+	}
+	if err = job.goOn(tx); err != nil {
 		return result, err
+	}
+	if result, err = callStep(ctx, do); err != nil {
+		isFailure, mayRepeat := job.isStepFailure(ctx, err)
+		if !isFailure || !anyLeaf(err, is[*StepFailed]) && job.wouldRetry(ctx, err) {
+			return result, err
+		}
+		failed := &StepFailed{Step: localName, Message: failureMessage(err)}
+		failed.original, _ = restoreOriginals(err) // it may be a nested step's
+		var zero T                                 // a replay would not have a partial result either
+		return zero, failures.add(finalFailure{name, failed, failed.Message, mayRepeat})
 	}
 	if err = job.checkResult(ctx); err != nil {
 		return result, err
 	}
 	value, result, err := encodeStep(result)
 	if err != nil {
-		return result, job.recordStepError(name, err)
+		return result, job.failUnstorable(name, err)
 	}
-	_, err = job.execute(tx, &operation{action: actionStep, text: name, value: value},
-		"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
-	if isPermanent(err) {
-		err = job.recordStepError(name, err)
+	return result, job.saveStep(tx, name, value)
+}
+
+// callStep calls a step function, converting a panic into an error.
+func callStep[T any](
+	ctx context.Context, do func(context.Context) (T, error),
+) (result T, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = panicError(p)
+		}
+	}()
+	if result, err = outcomeResultToError(do(ctx)); err != nil {
+		err = ensureUnwrappable(err)
 	}
 	return result, err
+}
+
+func (j *Job) saveStep(tx *jobTransaction, name string, value []byte) error {
+	_, err := j.execute(tx, &operation{action: actionStep, text: name, value: value},
+		"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
+	if err == nil {
+		j.onSaved(tx, name)
+	} else if isPermanent(err) {
+		err = j.failUnstorable(name, err)
+	}
+	return err
+}
+
+// onSaved restores the job's attempts, as the server does when it saves a step under a new name,
+// unless a failure would roll that step back.
+func (j *Job) onSaved(tx *jobTransaction, name string) {
+	if _, isOld := j.storedStep(name); !isOld && (tx == nil || !tx.isHandlers) {
+		j.attemptsUsed.Store(1)
+	}
 }
 
 // encodeStep returns a step's result as JSON, along with the decoded value that later runs will
@@ -202,12 +260,10 @@ func isPermanent(err error) bool {
 		state == "JQ003" || state == "JQ004"
 }
 
-// recordStepError records that a step's result can never be stored, and returns the step's error.
-func (j *Job) recordStepError(step string, cause error) error {
-	err := fmt.Errorf("step %q ran, but its result cannot be stored, so the job is not retried: %w",
-		step, cause)
-	j.stepErr.CompareAndSwap(nil, &err)
-	return err
+// failUnstorable marks the job dead, because each retry would repeat the step and fail to save it.
+func (j *Job) failUnstorable(step string, cause error) error {
+	return j.failFatally(fmt.Errorf(
+		"step %q ran, but its result cannot be stored, so the job is not retried: %w", step, cause))
 }
 
 // storedStep returns the step's saved result, if an earlier run completed the step.
@@ -225,8 +281,8 @@ func (j *Job) storedStep(step string) (result json.RawMessage, ok bool) {
 // effects in steps. This includes a transactional handler's writes, because suspending commits its
 // transaction.
 //
-// Each call consumes one signal. A job can wait for only one thing at a time. By default, later
-// jobs in the same FIFO group wait too.
+// Each call consumes one signal. A job can wait for only one thing at a time, so a second wait from
+// another goroutine marks it dead. By default, later jobs in the same FIFO group wait too.
 //
 // Suspend first waits for any steps that are running in other goroutines. So inside a step, pass it
 // the step's context, or it would wait for that step as well.

@@ -33,8 +33,9 @@ func (j *Job) loadFinishedWaits() (*finishedWaits, error) {
 }
 
 // findChildren returns the outcomes of the children that an earlier run spawned in this step, or
-// nil unless all of them have finished.
-func (j *Job) findChildren(step string) (children []Child, err error) {
+// nil unless all of them have finished. Those in failed count as finished even if they have been
+// retried.
+func (j *Job) findChildren(step string, failed []failedChild) (children []Child, err error) {
 	var ids []int64
 	if stored, ok := j.storedStep(step); !ok || json.Unmarshal(stored, &ids) != nil {
 		return nil, nil
@@ -42,6 +43,9 @@ func (j *Job) findChildren(step string) (children []Child, err error) {
 	finished, err := j.loadFinishedWaits()
 	if err != nil {
 		return nil, err
+	}
+	for _, child := range failed {
+		finished.Children[child.ID] = Child{} // see withFailures
 	}
 	for _, id := range ids {
 		child, ok := finished.Children[id]
@@ -54,17 +58,29 @@ func (j *Job) findChildren(step string) (children []Child, err error) {
 	return children, nil
 }
 
-// checkedWait is like lifecycle.wait, but rejects a bulk handler and logs concurrent waits.
+// checkedWait is like lifecycle.wait, but also goes on from the failures that the handler has
+// received. It rejects a bulk handler, and logs concurrent waits.
 func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send func() error) error {
-	if j.member != nil {
-		return errWaitInChunk
-	}
-	err := j.wait(ctx, find, send)
-	if err == errConcurrentWaits && j.runner != nil {
+	wasFatal := j.fatalError() != nil
+	err := j.wait(ctx, func() (found bool, err error) {
+		if j.member != nil {
+			return false, errWaitInChunk
+		}
+		if found, err = find(); found && err == nil {
+			err = j.goOn(j.tx.Load())
+		}
+		return found, err
+	}, func() error {
+		if err := j.goOn(j.tx.Load()); err != nil {
+			return err
+		}
+		return send()
+	})
+	if err == errConcurrentWaits && !wasFatal && j.runner != nil {
 		// The error won't be stored if the other wait suspends the job.
 		j.log(j.runner.log.Error, "tried to wait concurrently: "+err.Error())
 	}
-	return err
+	return j.guard(err)
 }
 
 // checkSuspended returns an error if the response to a wait has this status because the job was
@@ -92,7 +108,8 @@ func (j *Job) execute(tx *jobTransaction, request *operation, query string,
 	}
 	ctx, isSave := j.ctx, request.action == actionStep || request.action == actionCheckpoint
 	// If this call may release the lease, it is our last chance to store the job's progress.
-	withProgress := !isSave && request.action != actionFinishedWaits
+	withProgress := !isSave && request.action != actionFinishedWaits &&
+		request.action != actionSpawn
 	j.mu.Lock()
 	if isSave {
 		ctx = j.untilOver()

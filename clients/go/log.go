@@ -43,6 +43,13 @@ func logStartup(log Logger, worker string, queues Queues) {
 // String identifies the job as it appears in the worker's log.
 func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) }
 
+func (j *Job) logger() Logger {
+	if j.runner == nil {
+		return j.performWorker.config.log
+	}
+	return j.runner.log
+}
+
 // log logs a message prefixed with the job's ID and name. level is a Logger method, such as Warn.
 func (j *Job) log(level func(string, ...any), message string, extra ...any) {
 	fields := []any{"job_id", j.ID, "job_name", j.Name, "queue", j.Queue, "attempt", j.Attempt}

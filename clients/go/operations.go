@@ -24,6 +24,7 @@ const (
 	actionProgress
 	actionStep
 	actionCheckpoint
+	actionSpawn
 	actionFinishedWaits
 	actionComplete
 	actionSuspend
@@ -174,6 +175,9 @@ var actionStatements = [...]struct {
 	actionCheckpoint: {`SELECT n, jobq.step(j, t, name, v::jsonb, 'replace')::text, NULL
 		FROM ` + unnestSQL("name", "v"),
 		[]columnEncoder{textColumn, valueColumn}},
+	actionSpawn: {`SELECT n, ` + spawnSQL + `, NULL
+		FROM ` + unnestSQL("step", "jobs", "q"),
+		[]columnEncoder{textColumn, valueColumn, queueColumn}},
 	actionFinishedWaits: {`SELECT n, NULL, jobq._finished_waits(j, t)
 		FROM unnest($1::bigint[], $2::bigint[]) WITH ORDINALITY x(j, t, n)`, nil},
 	actionSuspend: {`SELECT n, status, payload::text

@@ -3,7 +3,6 @@ package jobq
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"time"
 )
@@ -126,7 +125,7 @@ func (e *RetryInError) outcome() requestedOutcome {
 }
 
 // Discard returns an error that a handler can return to mark the job dead, skipping any remaining
-// attempts. The reason is stored as the job's error.
+// attempts. The reason is stored as the job's error. In a step, it becomes a [StepFailed].
 func Discard(reason string) error { return &DiscardError{Reason: reason} }
 
 // DiscardError is the error that [Discard] returns. Use [errors.As] to recognize it in a test or in
@@ -143,9 +142,9 @@ func (e *DiscardError) outcome() requestedOutcome {
 	return requestedOutcome{action: actionFail, noRetry: true}
 }
 
-// ErrSuspended means that the job must wait for a signal or child jobs. When [Job.Suspend], [Run]
-// or [RunMany] returns it, return it from the handler immediately. Any later step or wait in that
-// run returns it too.
+// ErrSuspended means that the job must wait for a signal or child jobs. When [Job.Suspend], [Run],
+// [RunMany] or [ChildHandle.Result] returns it, return it from the handler immediately. Any later
+// step or wait in that run returns it too.
 var ErrSuspended = errors.New("the job is suspended until its signal arrives or its child jobs " +
 	"finish: return this error from the handler")
 
@@ -175,20 +174,6 @@ var (
 		AbortLost:      ErrLost,
 	}
 )
-
-// isRunEnded reports whether err only passes on the end of the run. It is false if errors.Join has
-// combined that with a real failure, such as that of a parallel step.
-func isRunEnded(err error) bool {
-	switch err := err.(type) {
-	case *runEndedError:
-		return true
-	case interface{ Unwrap() error }:
-		return isRunEnded(err.Unwrap())
-	case interface{ Unwrap() []error }:
-		return !slices.ContainsFunc(err.Unwrap(), func(e error) bool { return !isRunEnded(e) })
-	}
-	return err == ErrSuspended
-}
 
 // asOutcome extracts the outcome requested by a handler's error, and reports whether there was one.
 // An ordinary error yields actionFail.

@@ -51,9 +51,11 @@ func LastCheckpoint[T any](target *T) PerformOption {
 // worker does not need to run, and no database is needed. A transactional handler still uses its
 // pool, and its writes are committed.
 //
-// Each call is a first attempt that runs all steps and child jobs. Middleware is skipped, and the
-// handler receives ctx itself. [Job.Suspend] returns [ErrSuspended] unless [Signals] has an entry
-// for it. Once ctx is cancelled, no further step starts.
+// Each call is a job's only attempt, and runs all steps and child jobs. It never replays or
+// retries, so every error in a step becomes a [*StepFailed]. To test retries, use [Worker.RunAll].
+//
+// Middleware is skipped, and the handler receives ctx itself. [Job.Suspend] returns [ErrSuspended]
+// unless [Signals] has an entry for it. Once ctx is cancelled, no further step starts.
 func Perform[T any](
 	ctx context.Context, w *Worker, definition Definition[T], payload T, options ...PerformOption,
 ) (json.RawMessage, error) {
@@ -72,8 +74,9 @@ func Perform[T any](
 		Queue: definition.queue, Name: definition.name, Attempt: 1, MaxAttempts: 1,
 		Priority: defaultPriority, EnqueuedAt: time.Now(),
 		payload: asStored(value), signals: p.signals, isChild: p.isChild, performWorker: w,
-		lifecycle: lifecycle{mu: &sync.Mutex{}, ctx: ctx},
+		lifecycle: lifecycle{mu: &sync.Mutex{}, ctx: ctx, attemptLimit: 1},
 	}
+	job.attemptsUsed.Store(1)
 	for _, prepare := range p.beforeHooks {
 		if err := prepare(job); err != nil {
 			return nil, err

@@ -223,9 +223,9 @@ func (r *jobRunner) prepareOutcome(job *Job, result []byte, err error) {
 	op.action = actionFail
 	requested, isExplicit := asOutcome(err)
 	switch {
-	case job.stepError() != nil:
-		op.text, op.final = errorText(job.stepError()), true
-		r.logFailure(job, "err", job.stepError())
+	case job.fatalError() != nil:
+		op.text, op.final = errorText(job.fatalError()), true
+		r.logFailure(job, "err", job.fatalError())
 	case job.outcome == RunCompleted:
 		op.action, op.value = actionComplete, result
 	case job.outcome == RunSnoozed:
@@ -246,9 +246,6 @@ func (r *jobRunner) prepareOutcome(job *Job, result []byte, err error) {
 		if op.action = actionRelease; job.presumedLost {
 			op.text = leaseNotRenewed
 		}
-	case isExplicit:
-		op.text, op.delay, op.final = errorText(err), requested.delay, requested.noRetry
-		r.logFailure(job)
 	case err == errNotStarted:
 		op.action = actionReleaseUnhandled
 		if !r.unhandledNames[job.Name] && len(r.unhandledNames) < maxUnhandledNames {
@@ -258,8 +255,12 @@ func (r *jobRunner) prepareOutcome(job *Job, result []byte, err error) {
 					`". Check the job name, or register a handler with Handle`)
 		}
 	default:
-		op.text, op.delay, op.final = errorText(err), job.retryIn, job.noRetry
-		r.logFailure(job, "err", err)
+		op.text, op.delay, op.final = job.failureText(err), job.retryPlan.delay, job.retryPlan.noRetry
+		if isExplicit {
+			r.logFailure(job)
+		} else {
+			r.logFailure(job, "err", err)
+		}
 	}
 }
 
@@ -332,7 +333,11 @@ func (r *jobRunner) releaseAllWaiting() {
 // the server responds, because the job may turn out to have finished in SQL.
 func (r *jobRunner) logFailure(job *Job, fields ...any) {
 	reason, _, _ := strings.Cut(job.outcomeOp.text, "\n")
-	message := fmt.Sprintf("failed on attempt %d of %d: %s", job.Attempt, job.MaxAttempts, reason)
+	maxAttempts := job.Attempt + int(job.attemptLimit-job.attemptsUsed.Load())
+	message := fmt.Sprintf("failed on attempt %d of %d: %s", job.Attempt, maxAttempts, reason)
+	if job.errorHint != "" && job.outcome == RunFailed {
+		message += ". " + job.errorHint
+	}
 	warn := func() { job.log(r.log.Warn, message, fields...) }
 	if r.endsBySQL {
 		job.outcomeOp.logFailure = warn

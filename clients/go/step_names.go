@@ -10,18 +10,22 @@ import (
 	"sync"
 )
 
+// The server allows 256 bytes, of which the prefixes of a failed child call take 26.
+const maxStepNameBytes = 230
+
 // usedNames tracks the step and wait names used during one run of a job.
 //
 // Every run must generate the same names, even though later runs skip completed steps. Nested steps
 // and waits are therefore prefixed with the enclosing step's name, as in "round 1/vote".
 type usedNames struct {
-	steps sync.Map // names that have already returned a result in this run
+	steps    sync.Map // names of child calls, and of steps that are running or have succeeded
+	failures finalFailures
 
 	storedSteps map[string]json.RawMessage // step results from earlier runs
 	parseOnce   sync.Once                  // initializes storedSteps
 
 	// Only the job's open wait uses these fields.
-	waits         map[string]bool // like steps
+	waits         map[string]bool // names that have already returned a result in this run
 	waitCounts    map[string]int  // how often each name has been repeated
 	finishedWaits *finishedWaits  // nil until it is needed
 }
@@ -43,8 +47,10 @@ func (j *Job) usedNames() *usedNames {
 func (j *Job) qualifyName(ctx context.Context, name string) (string, error) {
 	scope := j.scope(ctx)
 	depth := scope.stepDepth()
-	if int(j.stepCount.Load()) > depth && callerStepDepth() > depth {
-		return "", errOuterContext
+	if int(j.stepCount.Load()) > depth {
+		if callerDepth, _ := inspectStack(); callerDepth > depth {
+			return "", errOuterContext
+		}
 	}
 	if depth > 0 {
 		name = scope.name + "/" + name
@@ -52,21 +58,24 @@ func (j *Job) qualifyName(ctx context.Context, name string) (string, error) {
 	return name, nil
 }
 
-// callerStepDepth counts the current job's running steps on this goroutine's stack. This is the
-// only way to distinguish a nested step that was given the wrong context from a step running in
-// parallel. It is used only to detect that mistake, and never affects step names.
-func callerStepDepth() (depth int) {
+// inspectStack counts the current job's running steps on this goroutine's stack, and reports
+// whether we called the job's handler or middleware on this goroutine. This is the only way to tell
+// sequential calls from parallel ones. It is used only to detect mistakes, and never affects names.
+func inspectStack() (stepDepth int, onHandlerGoroutine bool) {
 	callers := make([]uintptr, 1000)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
-	for {
-		frame, more := frames.Next()
-		if strings.HasSuffix(frame.Function, ".(*lifecycle).track") {
-			depth++
-		}
-		if !more || strings.HasSuffix(frame.Function, ".(*jobRunner).callHandler") {
-			return depth
+	for more := true; more; {
+		var frame runtime.Frame
+		switch frame, more = frames.Next(); {
+		case strings.HasSuffix(frame.Function, ".(*lifecycle).track"):
+			stepDepth++
+		case strings.HasSuffix(frame.Function, ".(*lifecycle).callHandler"):
+			onHandlerGoroutine = true // even if middleware has started this goroutine
+		case strings.HasSuffix(frame.Function, ".(*jobRunner).callHandler"):
+			return stepDepth, true
 		}
 	}
+	return stepDepth, onHandlerGoroutine
 }
 
 // nextWaitName numbers repeated waits with the same name ("vote", "vote#2" and so on), so that each
@@ -86,25 +95,38 @@ func (n *usedNames) nextWaitName(name string) string {
 	}
 }
 
-// withUniqueStepName calls step with the fully qualified name. It returns an error if that name has
-// already produced a result in this run, because a duplicate step would reuse the first one's
-// result instead of running.
-func withUniqueStepName[T any](ctx context.Context, job *Job, name string,
-	step func(name string) (T, error)) (result T, err error) {
-	used := job.usedNames()
-	if name, err = job.qualifyName(ctx, name); err != nil {
-		return result, err
+// useName takes a qualified name for a step or child call. It is a fatal mistake to use a name
+// twice, because the second step would get the first one's saved result instead of running.
+func (j *Job) useName(used *usedNames, name string) error {
+	if name == "" || strings.HasPrefix(name, "jobq.") || len(name) > maxStepNameBytes {
+		return j.failFatally(fmt.Errorf("jobq: invalid step name %q: it must have 1 to %d bytes, "+
+			`including the names of enclosing steps, and must not start with "jobq."`,
+			name, maxStepNameBytes))
 	}
-	_, duplicate := used.steps.Load(name)
-	if !duplicate {
-		if result, err = step(name); err == nil {
-			_, duplicate = used.steps.LoadOrStore(name, true)
+	if _, isDuplicate := used.steps.LoadOrStore(name, true); isDuplicate {
+		return j.failFatally(fmt.Errorf("jobq: step name %q is used twice: step names must be "+
+			"unique, so in a loop, include the index", name))
+	}
+	return nil
+}
+
+// namedStep calls work as a step, with its qualified name.
+func (j *Job) namedStep(
+	ctx context.Context, localName string, work func(ctx context.Context, name string) error,
+) error {
+	name, err := j.qualifyName(ctx, localName)
+	if err != nil {
+		return err
+	}
+	return j.guard(j.step(ctx, name, func(ctx context.Context) error {
+		used := j.usedNames()
+		if err := j.useName(used, name); err != nil {
+			return err
 		}
-	}
-	if duplicate {
-		err = fmt.Errorf("jobq: step name %q is used twice: step names must be unique, so in a "+
-			"loop, include the index",
-			name)
-	}
-	return result, err
+		err := work(ctx, name)
+		if err != nil {
+			used.steps.Delete(name) // so that the handler can retry the step
+		}
+		return err
+	}))
 }

@@ -79,6 +79,7 @@ func define[T any](name, queue string, defaults ...jobq.EnqueueOption) jobq.Defi
 }
 
 func backoff(attempt int, err error) error {
+	tell(object{"event": "backoff", "attempt": attempt})
 	switch err.Error() {
 	case "no delay":
 		return nil

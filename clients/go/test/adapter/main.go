@@ -79,6 +79,9 @@ func must(err error) {
 // mark is a context key for checking that handlers inherit values from Run's context.
 type mark struct{}
 
+// startedChildren is a context key for the handles of a run's child jobs, by step name.
+type startedChildren struct{}
+
 // wrapper is an error whose message omits its cause.
 type wrapper struct{ cause error }
 
@@ -186,6 +189,35 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 	case "catch":
 		must(json.Unmarshal(list[0], &name))
 		_ = act(ctx, job, tx, name, list[1], result)
+	case "rescue":
+		must(json.Unmarshal(list[0], &name))
+		err := act(ctx, job, tx, name, list[1], result)
+		var failed *jobq.StepFailed
+		var step any
+		if errors.As(err, &failed) {
+			step = failed.Step
+		} else if !errors.As(err, new(*jobq.ChildFailed)) {
+			return err
+		}
+		tell(object{"event": "rescued", "job": fmt.Sprint(job.ID), "step": step, "message": err.Error()})
+	case "finally":
+		must(json.Unmarshal(list[0], &name))
+		err := act(ctx, job, tx, name, list[1], result)
+		return errors.Join(err, act(ctx, job, tx, "step", []byte(`["cleanup", null]`), result))
+	case "last_attempt":
+		tell(object{"event": "last_attempt", "job": fmt.Sprint(job.ID), "label": text, "value": job.IsLastAttempt()})
+	case "start":
+		must(json.Unmarshal(list[0], &text))
+		child, err := jobq.Start[any](ctx, job, text, definition("do", convert[string](list[1]), nil), list[2])
+		ctx.Value(startedChildren{}).(*sync.Map).Store(text, child)
+		return err
+	case "result":
+		child, _ := ctx.Value(startedChildren{}).(*sync.Map).Load(text)
+		value, err := child.(*jobq.ChildHandle[any]).Result(ctx)
+		if err == nil {
+			tell(object{"event": "stepped", "job": fmt.Sprint(job.ID), "name": text, "value": value})
+		}
+		return err
 	case "in_step":
 		must(json.Unmarshal(list[0], &text))
 		must(json.Unmarshal(list[1], &name))
@@ -320,9 +352,10 @@ func play(ctx context.Context, actions payload, job *jobq.Job, tx pgx.Tx) (resul
 		}
 		tell(object{"event": "ended", "job": id, "how": how})
 	}()
+	actionCtx := context.WithValue(ctx, startedChildren{}, &sync.Map{})
 	for _, action := range actions {
 		for name, value := range action {
-			if err = act(ctx, job, tx, name, value, &result); err != nil {
+			if err = act(actionCtx, job, tx, name, value, &result); err != nil {
 				return nil, err
 			}
 		}

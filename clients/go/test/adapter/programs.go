@@ -101,6 +101,8 @@ func (p program) node(ctx context.Context, value raw, kind string, args []raw) (
 			return result, nil
 		}
 		return raw("null"), nil
+	case "rescue":
+		return p.rescue(ctx, value, args[0], args[1])
 	}
 	label := convert[string](args[0])
 	switch kind {
@@ -117,6 +119,8 @@ func (p program) node(ctx context.Context, value raw, kind string, args []raw) (
 		return signal, err
 	case "children":
 		return p.children(ctx, label, convert[[]raw](args[1]))
+	case "start":
+		return p.start(ctx, value, label, args[1], args[2])
 	case "pages":
 		return p.pages(ctx, value, label, convert[int](args[1]))
 	}
@@ -138,16 +142,22 @@ func (p program) step(
 }
 
 type effectOptions struct {
-	MS         int
-	Fail, Hold bool
+	MS, Fail, Tries int
+	Discard, Hold   bool
 }
 
 func (p program) effect(ctx context.Context, value raw, label string, o effectOptions) (raw, error) {
 	name := label + p.suffix
-	return p.step(ctx, label, func(ctx context.Context) (_ raw, err error) {
+	work := func(ctx context.Context) (_ raw, err error) {
 		time.Sleep(time.Duration(o.MS) * time.Millisecond)
-		if o.Fail && once("failed-"+name) {
-			return nil, errors.New("injected failure")
+		for n := range o.Fail {
+			if !once(fmt.Sprint("failed-", name, "-", n)) {
+				continue
+			}
+			if o.Discard {
+				return nil, jobq.Discard("injected failure in " + name)
+			}
+			return nil, errors.New("injected failure in " + name)
 		}
 		if o.Hold && once("held-"+label) {
 			tell(object{"event": "holding", "job": fmt.Sprint(p.job.ID)})
@@ -163,7 +173,24 @@ func (p program) effect(ctx context.Context, value raw, label string, o effectOp
 			tell(object{"event": "effect", "name": name, "value": value})
 		}
 		return fmt.Appendf(nil, `{"name": %q, "id": 1}`, name), err
-	})
+	}
+	for try := 1; ; try++ {
+		if result, err := p.step(ctx, label, work); err == nil || try >= o.Tries {
+			return result, err
+		}
+	}
+}
+
+func (p program) rescue(ctx context.Context, value, body, fallback raw) (raw, error) {
+	result, err := p.sequence(ctx, value, body)
+	var failed *jobq.StepFailed
+	if errors.As(err, &failed) {
+		return p.sequence(ctx, convert[raw]([]string{failed.Step, failed.Message}), fallback)
+	}
+	if errors.As(err, new(*jobq.ChildFailed)) {
+		return p.sequence(ctx, raw("[]"), fallback)
+	}
+	return result, err
 }
 
 func (p program) try(ctx context.Context, value, body, onError, cleanup raw) (result raw, err error) {
@@ -203,13 +230,35 @@ func (p program) each(ctx context.Context, label string, keys []string, body raw
 func (p program) children(ctx context.Context, label string, bodies []raw) (raw, error) {
 	var payloads []payload
 	for _, body := range bodies {
-		payloads = append(payloads, payload{{"program": convert[raw]([]any{body, p.suffix})}})
+		payloads = append(payloads, p.childPayload(body))
 	}
 	results, err := jobq.RunMany[raw](ctx, p.job, label+p.suffix, programJob, payloads)
 	if err != nil {
 		return nil, err
 	}
+	tell(object{"event": "stepped", "job": fmt.Sprint(p.job.ID), "name": label + p.suffix})
 	return json.Marshal(results)
+}
+
+func (p program) childPayload(body raw) payload {
+	return payload{{"program": convert[raw]([]any{body, p.suffix})}}
+}
+
+func (p program) start(ctx context.Context, value raw, label string, childBody, body raw) (raw, error) {
+	child, err := jobq.Start[raw](ctx, p.job, label+p.suffix, programJob, p.childPayload(childBody))
+	if err != nil {
+		return nil, err
+	}
+	meanwhile, err := p.sequence(ctx, value, body)
+	if err != nil {
+		return nil, err
+	}
+	result, err := child.Result(ctx)
+	if err != nil {
+		return nil, err
+	}
+	tell(object{"event": "stepped", "job": fmt.Sprint(p.job.ID), "name": label + p.suffix})
+	return json.Marshal([]raw{result, meanwhile})
 }
 
 func (p program) pages(ctx context.Context, value raw, label string, count int) (raw, error) {
