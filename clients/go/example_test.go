@@ -296,7 +296,8 @@ func ExampleStepFailed() {
 	trip := jobq.Define[string]("trip", "trips")
 	worker := jobq.NewWorker("", jobq.Queues{"trips": 1})
 	jobq.Handle(worker, trip, func(ctx context.Context, city string, job *jobq.Job) (any, error) {
-		room, err := jobq.Step(ctx, job, "book", func(context.Context) (int, error) { return 12, nil })
+		room, err := jobq.Step(ctx, job, "book",
+			func(context.Context) (int, error) { return 12, nil })
 		if err != nil {
 			return nil, err
 		}
@@ -327,18 +328,18 @@ func ExampleStart() {
 	measure := jobq.Define[string]("measure", "videos")
 	publish := jobq.Define[string]("publish", "videos")
 	worker := jobq.NewWorker("", jobq.Queues{"videos": 2})
-	jobq.Handle(worker, resize, func(_ context.Context, video string, _ *jobq.Job) (any, error) {
-		return video + ".png", nil
+	jobq.Handle(worker, resize, func(_ context.Context, name string, _ *jobq.Job) (any, error) {
+		return name + ".png", nil
 	})
 	jobq.Handle(worker, measure, func(context.Context, string, *jobq.Job) (any, error) {
 		return 90, nil
 	})
-	jobq.Handle(worker, publish, func(ctx context.Context, video string, job *jobq.Job) (any, error) {
-		thumbnail, err := jobq.Start[string](ctx, job, "resize", resize, video)
+	jobq.Handle(worker, publish, func(ctx context.Context, name string, job *jobq.Job) (any, error) {
+		thumbnail, err := jobq.Start[string](ctx, job, "resize", resize, name)
 		if err != nil {
 			return nil, err
 		}
-		length, err := jobq.Start[int](ctx, job, "measure", measure, video)
+		length, err := jobq.Start[int](ctx, job, "measure", measure, name)
 		if err != nil {
 			return nil, err
 		}

@@ -122,7 +122,8 @@ func (f *finalFailures) checkRetry(job *Job, name string) error {
 		return job.failFatally(fmt.Errorf("jobq: step name %q is used again after its final "+
 			"failure: to try again later, include the number of the try in the name", name))
 	}
-	if i := slices.IndexFunc(f.recent, func(r finalFailure) bool { return r.name == name }); i >= 0 {
+	i := slices.IndexFunc(f.recent, func(r finalFailure) bool { return r.name == name })
+	if i >= 0 {
 		if !f.recent[i].mayRepeat {
 			return f.recent[i].err
 		}

@@ -31,8 +31,9 @@ func workerFor(
 	t *testing.T, kind jobq.Definition[int], handler workflow, options ...jobq.WorkerOption,
 ) *jobq.Worker {
 	w := worker(t, jobq.Queues{t.Name(): 1}, append(options, jobq.UntilEmpty())...)
-	jobq.Handle(w, kind,
-		func(ctx context.Context, _ int, job *jobq.Job) (any, error) { return nil, handler(ctx, job) })
+	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
+		return nil, handler(ctx, job)
+	})
 	return w
 }
 
@@ -174,7 +175,8 @@ func TestSelectOverTwoWaitsIsFatal(t *testing.T) {
 					done <- true
 				}
 				go wait("approved")
-				until(t, "the first wait", func() bool { return jobq.IsWaiting(job) || len(done) > 0 })
+				until(t, "the first wait",
+					func() bool { return jobq.IsWaiting(job) || len(done) > 0 })
 				go wait("deadline")
 				<-done
 				return nil

@@ -191,7 +191,8 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 		}
 		failed := &StepFailed{Step: localName, Message: failureMessage(err)}
 		failed.original, _ = restoreOriginals(err) // it may be a nested step's
-		var zero T                                 // a replay would not have a partial result either
+		// A replay would not have a partial result either.
+		var zero T
 		return zero, failures.add(finalFailure{name, failed, failed.Message, mayRepeat})
 	}
 	if err = job.checkResult(ctx); err != nil {

@@ -255,7 +255,8 @@ func (r *jobRunner) prepareOutcome(job *Job, result []byte, err error) {
 					`". Check the job name, or register a handler with Handle`)
 		}
 	default:
-		op.text, op.delay, op.final = job.failureText(err), job.retryPlan.delay, job.retryPlan.noRetry
+		op.text = job.failureText(err)
+		op.delay, op.final = job.retryPlan.delay, job.retryPlan.noRetry
 		if isExplicit {
 			r.logFailure(job)
 		} else {

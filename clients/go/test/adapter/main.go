@@ -199,23 +199,29 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		} else if !errors.As(err, new(*jobq.ChildFailed)) {
 			return err
 		}
-		tell(object{"event": "rescued", "job": fmt.Sprint(job.ID), "step": step, "message": err.Error()})
+		tell(object{
+			"event": "rescued", "job": fmt.Sprint(job.ID), "step": step, "message": err.Error(),
+		})
 	case "finally":
 		must(json.Unmarshal(list[0], &name))
 		err := act(ctx, job, tx, name, list[1], result)
 		return errors.Join(err, act(ctx, job, tx, "step", []byte(`["cleanup", null]`), result))
 	case "last_attempt":
-		tell(object{"event": "last_attempt", "job": fmt.Sprint(job.ID), "label": text, "value": job.IsLastAttempt()})
+		tell(object{
+			"event": "last_attempt", "job": fmt.Sprint(job.ID), "label": text,
+			"value": job.IsLastAttempt(),
+		})
 	case "start":
 		must(json.Unmarshal(list[0], &text))
-		child, err := jobq.Start[any](ctx, job, text, definition("do", convert[string](list[1]), nil), list[2])
+		kind := definition("do", convert[string](list[1]), nil)
+		child, err := jobq.Start[any](ctx, job, text, kind, list[2])
 		ctx.Value(startedChildren{}).(*sync.Map).Store(text, child)
 		return err
 	case "result":
 		child, _ := ctx.Value(startedChildren{}).(*sync.Map).Load(text)
-		value, err := child.(*jobq.ChildHandle[any]).Result(ctx)
+		got, err := child.(*jobq.ChildHandle[any]).Result(ctx)
 		if err == nil {
-			tell(object{"event": "stepped", "job": fmt.Sprint(job.ID), "name": text, "value": value})
+			tell(object{"event": "stepped", "job": fmt.Sprint(job.ID), "name": text, "value": got})
 		}
 		return err
 	case "in_step":

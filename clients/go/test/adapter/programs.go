@@ -244,7 +244,9 @@ func (p program) childPayload(body raw) payload {
 	return payload{{"program": convert[raw]([]any{body, p.suffix})}}
 }
 
-func (p program) start(ctx context.Context, value raw, label string, childBody, body raw) (raw, error) {
+func (p program) start(
+	ctx context.Context, value raw, label string, childBody, body raw,
+) (raw, error) {
 	child, err := jobq.Start[raw](ctx, p.job, label+p.suffix, programJob, p.childPayload(childBody))
 	if err != nil {
 		return nil, err
