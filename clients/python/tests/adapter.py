@@ -35,6 +35,7 @@ NAME = os.environ["JOBQ_WORKER"]
 EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 MILLISECOND = datetime.timedelta(milliseconds=1)
 mark: contextvars.ContextVar[str | None] = contextvars.ContextVar("mark", default=None)
+started: dict[tuple[int, str], jobq.ChildHandle] = {}  # by parent and step name
 workers: list[jobq.Worker] = []
 stops: list[Any] = []  # IDs of stop commands to acknowledge once the worker exits
 
@@ -158,6 +159,19 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "catch":
         with contextlib.suppress(Exception):
             await act(value[0], value[1], job, db)
+    elif kind == "rescue":
+        try:
+            await act(value[0], value[1], job, db)
+        except (jobq.StepFailed, jobq.ChildFailed) as error:
+            step = getattr(error, "step", None)
+            tell(event="rescued", job=str(job.id), step=step, message=str(error))
+    elif kind == "finally":
+        try:
+            await act(value[0], value[1], job, db)
+        finally:
+            await act("step", ["cleanup", None], job, db)
+    elif kind == "last_attempt":
+        tell(event="last_attempt", job=str(job.id), label=value, value=job.is_last_attempt)
     elif kind == "in_step":
         await answer_of(job.step(value[0], lambda: maybe_plain(act)(value[1], value[2], job, db)))
     elif kind == "suspend":
@@ -173,6 +187,13 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
         child, options = job_named("do", *defaults), native_options(options)
         result = await answer_of(getattr(job, kind)(step, child, payloads, queue=queue, **options))
         tell(event="stepped", job=str(job.id), name=step, value=result)
+    elif kind == "start":
+        started[job.id, value[0]] = await answer_of(
+            job.start(value[0], do, value[2], queue=value[1])
+        )
+    elif kind == "result":
+        result = await answer_of(started[job.id, value].result())
+        tell(event="stepped", job=str(job.id), name=value, value=result)
     elif kind == "sql":
         await statement(named(value), db)
     elif kind == "swallow":
@@ -221,6 +242,7 @@ async def play(actions: list[dict[str, Any]], job: jobq.Job, db: Any = None) -> 
 
 
 def backoff(attempt: int, error: BaseException) -> str | jobq.Discard | None:
+    tell(event="backoff", attempt=attempt)
     if str(error) == "give up":
         return jobq.Discard("enough")
     if str(error) == "throw discard":

@@ -122,8 +122,9 @@ class Program:
         async def work() -> Any:
             if options.get("ms"):
                 await pause(options["ms"] / 1000)
-            if options.get("fail") and once(f"failed-{name}"):
-                raise RuntimeError("injected failure")
+            if any(once(f"failed-{name}-{n}") for n in range(options.get("fail", 0))):
+                kind = jobq.Discard if options.get("discard") else RuntimeError
+                raise kind(f"injected failure in {name}")
             if options.get("hold") and once(f"held-{label}"):
                 await self.hold_until_aborted()
             if self.db is None:
@@ -133,6 +134,9 @@ class Program:
                 await answer_of(self.db.execute("INSERT INTO effect VALUES (%s, %s)", row))
             return {"name": name, "id": 1}
 
+        for _ in range(options.get("tries", 1) - 1):
+            with contextlib.suppress(BaseException):
+                return await self.step(name, work)
         return await self.step(name, work)
 
     async def run_step(self, value: Any, label: str, body: list[Any]) -> Any:
@@ -155,6 +159,14 @@ class Program:
             return await self.sequence(value, body)
         return None
 
+    async def run_rescue(self, value: Any, body: Any, fallback: Any) -> Any:
+        try:
+            return await self.sequence(value, body)
+        except jobq.ChildFailed:
+            return await self.sequence([], fallback)
+        except jobq.StepFailed as error:
+            return await self.sequence([error.step, str(error)], fallback)
+
     async def run_each(self, _: Any, label: str, keys: list[str], body: list[Any]) -> Any:
         loaded = await self.step(label + self.suffix, lambda: dict.fromkeys(keys, 1))
         for i, key in enumerate(loaded):
@@ -167,7 +179,17 @@ class Program:
     async def run_children(self, _: Any, label: str, bodies: list[Any]) -> Any:
         payloads = [[{"program": [body, self.suffix]}] for body in bodies]
         name = label + self.suffix
-        return await answer_of(self.job.run_many(name, self.child, payloads, queue="q"))
+        results = await answer_of(self.job.run_many(name, self.child, payloads, queue="q"))
+        tell(event="stepped", job=str(self.job.id), name=name)
+        return results
+
+    async def run_start(self, value: Any, label: str, child_body: Any, body: Any) -> Any:
+        name, payload = label + self.suffix, [{"program": [child_body, self.suffix]}]
+        started = await answer_of(self.job.start(name, self.child, payload, queue="q"))
+        meanwhile = await self.sequence(value, body)
+        result = await answer_of(started.result())
+        tell(event="stepped", job=str(self.job.id), name=name)
+        return [result, meanwhile]
 
     async def run_pages(self, value: Any, label: str, count: int) -> Any:
         for page in range((self.job.checkpoint or {"page": 0})["page"] + 1, count + 1):

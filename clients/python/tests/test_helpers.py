@@ -51,7 +51,7 @@ def test_perform_supports_child_jobs_and_any_of():
         [0.5, 0.25],
         {"name": "no", "payload": 1},
     )
-    failed = "child 0 (invert) is dead: ZeroDivisionError: division by zero"
+    failed = "child 1 (invert) is dead: ZeroDivisionError: division by zero"
     assert asyncio.run(parent.perform([2, 0])) == ([failed, 0.5, None], None)
 
 

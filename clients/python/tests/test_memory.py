@@ -32,6 +32,8 @@ def test_failed_handlers_free_their_locals(db, queue, jobs, middleware, monkeypa
     def fail(in_step, job):
         data = Data()
         alive.add(data)
+        if in_step == "raises":
+            job.step("raises", lambda: data.missing)
         if in_step:
             job.step("unstorable", lambda: float("nan"))
         raise ValueError("no")
@@ -44,8 +46,8 @@ def test_failed_handlers_free_their_locals(db, queue, jobs, middleware, monkeypa
     monkeypatch.setattr(logging.getLogger("jobq"), "disabled", True)
     gc.disable()
     request.addfinalizer(gc.enable)
-    fail.enqueue_many(db, [False, True])
+    fail.enqueue_many(db, [False, True, "raises"])
     fail_async.enqueue(db, None)
     with working(fail, fail_async, around_job=middleware):
-        assert jobs.states() == ["dead"] * 3
+        assert jobs.states() == ["dead"] * 4
         until(lambda: not alive)

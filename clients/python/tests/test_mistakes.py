@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import datetime
 import re
-from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
@@ -78,7 +77,7 @@ def test_create_queue_supports_every_setting_and_preserves_omitted_ones(db, queu
     assert db.execute(sql, (queue,)).fetchone() == ("fixed", True, ["dead"])
 
 
-def test_perform_consumes_signals_once_and_rejects_unreplayable_steps():
+def test_perform_consumes_signals_once():
     @jobq.job(queue="unused")
     def broken(payload):
         raise KeyError(payload)
@@ -87,10 +86,6 @@ def test_perform_consumes_signals_once_and_rejects_unreplayable_steps():
     def parent(payload, job):
         with pytest.raises(jobq.ChildFailed):
             job.run("child", broken, 1)
-        with pytest.raises(ValueError, match="used twice"):
-            job.run("child", broken, 2)
-        with ThreadPoolExecutor() as pool, pytest.raises(RuntimeError, match="another thread"):
-            job.step("round", lambda: pool.submit(job.suspend, "vote").result())
         return [job.suspend("vote"), job.suspend("vote")]
 
     assert parent.perform(None, signals={"vote": "ann"}) == ["ann", None]

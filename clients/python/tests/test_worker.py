@@ -66,13 +66,14 @@ def test_job_exposes_only_its_public_attributes(db, queue, jobs):
         "save_checkpoint": "method",
         "attempt": 1,
         "max_attempts": 7,
+        "is_last_attempt": False,
         "priority": 1000,
         "headers": {"a": "b"},
         "group_key": "g",
         "reason": None,
         "outcome": None,
         **dict.fromkeys(["check", "progress", "log", "set_cost"], "method"),
-        **dict.fromkeys(["step", "suspend", "run", "run_many"], "method"),
+        **dict.fromkeys(["step", "suspend", "run", "run_many", "start"], "method"),
     }
 
 
@@ -409,18 +410,20 @@ def lock_lease(connection, job):
     assert connection.execute(sql, {"id": job.id}).rowcount == 1
 
 
-def test_cancelled_step_does_not_block_later_steps_or_completion(db, queue, jobs):
+def test_step_that_is_cancelled_while_being_saved_is_not_repeated(db, queue, jobs):
     @jobq.job(queue=queue)
     async def hasty(payload, job):
-        with psycopg.connect() as other:
-            lock_lease(other, job)
-            with pytest.raises(TimeoutError):
-                await asyncio.wait_for(job.step("slow", lambda: 1), 0.05)
-        await job.step("next", lambda: 2)
+        if job.attempt == 1:
+            with psycopg.connect() as other:
+                lock_lease(other, job)
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(job.step("slow", lambda: "first"), 0.05)
+        return await job.step("slow", lambda: "second")
 
-    hasty.enqueue(db, 1, max_attempts=1, timeout="20 s")
+    hasty.enqueue(db, 1, timeout="20 s")
     with working(hasty, stop_after=0):
         assert jobs.states() == ["completed"]
+    assert jobs.column("result") == ["first"]
 
 
 def test_batch_callback_runs_after_all_members(db, queue, jobs):

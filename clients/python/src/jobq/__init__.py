@@ -56,7 +56,7 @@ from ._client.subscribe import Event, Subscription, subscribe
 from ._dashboard.asgi import dashboard
 from ._dashboard.mount import DashboardUser
 from ._db.queue_settings import QueueOptions
-from ._job.job import Job
+from ._job.job import ChildHandle, Job
 from ._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from ._literals import (
     AbortReason,
@@ -84,7 +84,17 @@ from ._literals import (
     SignalStatus,
     WorkerState,
 )
-from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck, Suspended
+from .errors import (
+    Child,
+    ChildFailed,
+    Discard,
+    RetryIn,
+    ServerError,
+    Snooze,
+    StepFailed,
+    Stuck,
+    Suspended,
+)
 
 if typing.TYPE_CHECKING:
     from ._worker.worker import Worker
@@ -111,6 +121,7 @@ __all__ = [
     "CancelStatus",
     "Child",
     "ChildFailed",
+    "ChildHandle",
     "ChildState",
     "DashboardUser",
     "Definition",
@@ -151,6 +162,7 @@ __all__ = [
     "ServerError",
     "SignalStatus",
     "Snooze",
+    "StepFailed",
     "Stuck",
     "Subscription",
     "Suspended",

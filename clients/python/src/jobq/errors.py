@@ -71,8 +71,31 @@ class Discard(Exception):
     """
 
 
+class StepFailed(Discard):
+    """Raised by `job.step` once a step has failed for good.
+
+    That happens when the step raises `Discard`, when it uses the job's last attempt, or when the
+    backoff function gives up on its error. Catch it to undo earlier steps or to fall back, with
+    `except*` around a `TaskGroup`. If it leaves the handler, the job is marked dead.
+
+    Once the handler goes on to another step, wait or checkpoint, the failure is saved, and every
+    replay gets the same `StepFailed`. It therefore has the message of the step's error, but no
+    `__cause__`.
+
+    Attributes:
+        step: The name that was passed to `job.step`.
+    """
+
+    def __init__(self, step: str, message: str) -> None:
+        self.step = step
+        super().__init__(step, message)  # pickle calls the constructor with these
+
+    def __str__(self) -> str:
+        return str(self.args[1])
+
+
 class Suspended(BaseException):
-    """Raised by `job.suspend`, `job.run` and `job.run_many` to exit a handler that has to wait.
+    """Raised to exit a handler that has to wait for a signal or for child jobs.
 
     Every later step or wait in that run raises it too. Like `asyncio.CancelledError`, it is not an
     `Exception`, so `except Exception` lets it through. If you do catch it, re-raise it.
@@ -95,11 +118,14 @@ class Child(NamedTuple):
     result: Any
     """The handler's return value, if the job has completed."""
     error: str | None
-    """The error message, if the child is dead."""
+    """The error message, if the child is dead. It is shortened if many children have failed."""
 
 
 class ChildFailed(Exception):
-    """Raised by `job.run` and `job.run_many` when a child job finishes without completing.
+    """Raised by `job.run`, `job.run_many` and `ChildHandle.result` if a child did not complete.
+
+    Once the handler goes on to another step, wait or checkpoint, the failure is saved. Every replay
+    then gets the same `ChildFailed`, even if someone retries the child.
 
     Attributes:
         children: A `Child` for each payload, in order, including those that completed.

@@ -29,6 +29,7 @@ from .._job.job import Job
 from .._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from .._job.payload import PayloadCodec, get_parameters
 from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
+from .._job.unwinding import until_abandoned
 from .._text import UnreadableJson
 from ..errors import raise_if_outcome
 from .enqueue import parse_job_id, parse_job_ids, send_jobs
@@ -429,6 +430,9 @@ class Definition(BaseDefinition[P]):
         production. Child jobs run one at a time, middleware is skipped, and handler errors
         propagate to the caller. A returned `Snooze`, `RetryIn` or `Discard` is raised, too.
 
+        Nothing is retried or replayed, so `job.is_last_attempt` is true, and a step's first error
+        raises `StepFailed` in the handler. Use `run_all` to test retries.
+
         Args:
             payload: The job's input, stored as JSON.
             tx: The transaction to pass to a transactional handler.
@@ -451,7 +455,9 @@ class Definition(BaseDefinition[P]):
         value = run.call_handler(self.function, *arguments)
         run.returned_awaitable = inspect.isawaitable(value)
         raise_if_outcome(value)
-        return run.call_handler_async(_await_result, value) if run.returned_awaitable else value
+        if not run.returned_awaitable:
+            return value
+        return run.call_handler_async(until_abandoned, run, _await_result, value)
 
     def handler_arguments(self, run: JobRun, db: object = None) -> tuple[Any, ...]:
         """Internal: builds the handler's arguments."""
@@ -515,11 +521,12 @@ def job(
             privilege. The pool's size, not counting `max_overflow`, sets the default concurrency.
         parse: Validates and converts the stored JSON before the handler receives it, instead of
             using the type annotation. An error fails only that job.
-        backoff: A synchronous function `(attempt, error)` that chooses the retry delay. Attempts
-            start at 1. Return a `timedelta`, an interval such as `"5 min"`, `None` for the queue's
-            backoff, or `Discard()` to give up. If it fails or returns an invalid delay, the worker
-            logs that and uses the queue's backoff. It is not called for `RetryIn` with a delay,
-            `Snooze`, `Discard`, a timeout or an expired lease.
+        backoff: A synchronous function `(attempt, error)` that chooses the retry delay. The count
+            of attempts starts at 1, and again after each new workflow step. Return a `timedelta`,
+            an interval such as `"5 min"`, `None` for the queue's backoff, or `Discard()` to give
+            up. If it gives up on a step's error, that step raises `StepFailed`. If it fails or
+            returns an invalid delay, the worker logs that and uses the queue's backoff. It is not
+            called for `RetryIn` with a delay, `Snooze`, `Discard`, a timeout or an expired lease.
         around_enqueue: Middleware around every enqueue, including batches, schedules and child
             jobs. The first is the outermost.
         around_job: Middleware around the handler, inside the worker's middleware. The first is the
@@ -592,11 +599,12 @@ def job_many(
             other handler, including unnamed jobs.
         parse: Validates and converts the stored JSON before the handler receives it, instead of
             using the type annotation. An error fails only that job.
-        backoff: A synchronous function `(attempt, error)` that chooses the retry delay. Attempts
-            start at 1. Return a `timedelta`, an interval such as `"5 min"`, `None` for the queue's
-            backoff, or `Discard()` to give up. If it fails or returns an invalid delay, the worker
-            logs that and uses the queue's backoff. It is not called for `RetryIn` with a delay,
-            `Snooze`, `Discard`, a timeout or an expired lease.
+        backoff: A synchronous function `(attempt, error)` that chooses the retry delay. The count
+            of attempts starts at 1, and again after each new workflow step. Return a `timedelta`,
+            an interval such as `"5 min"`, `None` for the queue's backoff, or `Discard()` to give
+            up. If it gives up on a step's error, that step raises `StepFailed`. If it fails or
+            returns an invalid delay, the worker logs that and uses the queue's backoff. It is not
+            called for `RetryIn` with a delay, `Snooze`, `Discard`, a timeout or an expired lease.
         around_enqueue: Middleware around every enqueue, including batches, schedules and child
             jobs. The first is the outermost.
         around_job: Middleware around the handler, inside the worker's middleware. The first is the

@@ -25,6 +25,7 @@ class Action(enum.IntEnum):
     PROGRESS = enum.auto()  # value
     STEP = enum.auto()  # name, result
     CHECKPOINT = enum.auto()  # value
+    SPAWN = enum.auto()  # step name, child jobs, the child jobs' queue
     FINISHED_WAITS = enum.auto()  # fetches the results of earlier waits and child jobs
     COMPLETE = enum.auto()  # result
     SUSPEND = enum.auto()  # name, timeout, run_at, any_of
@@ -76,6 +77,10 @@ _ACTION_STATEMENTS = {
     Action.CHECKPOINT: f"""SELECT n::text,
         jobq.step(job, token, '{CHECKPOINT_STEP}', value, 'replace')::text, NULL
         FROM {_unnest_sql(value="jsonb")}""",
+    # As for AWAIT, the status is null if the children's queue has to be created first.
+    Action.SPAWN: f"""SELECT n::text, CASE WHEN NOT jobq._can_create_queue(queue)
+            THEN jobq.spawn(job, token, name, jobs)::text END, NULL
+        FROM {_unnest_sql(name="text", jobs="jsonb", queue="text")}""",
     Action.FINISHED_WAITS: f"""SELECT n::text, NULL, jobq._finished_waits(job, token)
         FROM {_unnest_sql()}""",
     Action.SUSPEND: f"""SELECT n::text, status, payload::text

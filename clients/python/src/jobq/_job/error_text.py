@@ -21,10 +21,10 @@ MAX_CHAINED_ERRORS = 10  # maximum number of exceptions to include from a chain 
 TRUNCATION_MARKER = b" [...] "
 
 
-def error_text(error: BaseException) -> str:
+def error_text(error: BaseException, hint: str | None = None) -> str:
     """Formats an error to fit the server's size limit, with a summary on the first line."""
     if isinstance(error, RetryIn | Discard):
-        parts = prepend_summary(_error_message(error), root_causes(error))
+        parts = prepend_summary(error_message(error), root_causes(error))
     else:
         parts = prepend_summary(message_with_class(error), root_causes(error))
         if isinstance(error, SyntaxError):  # include the offending source line
@@ -32,7 +32,7 @@ def error_text(error: BaseException) -> str:
         parts.append(format_stack(error))
     for cause in _error_chain(error)[1:]:
         parts += [f"Caused by: {format_headline(cause)}", format_stack(cause)]
-    return join_truncated(parts)
+    return join_truncated(parts if hint is None else [*parts, f"Hint: {hint}"])
 
 
 def root_causes(error: BaseException) -> list[str]:
@@ -75,10 +75,10 @@ def format_stack(error: BaseException) -> str:
     return "".join(traceback.format_list(user_frames)).rstrip()
 
 
-def join_truncated(parts: list[str]) -> str:
-    """Joins the parts with newlines, cutting the middle out of long ones to fit MAX_ERROR_BYTES."""
+def join_truncated(parts: list[str], max_bytes: int = MAX_ERROR_BYTES) -> str:
+    """Joins the parts with newlines, cutting the middle out of long ones to fit `max_bytes`."""
     texts = [p.replace("\0", "\\x00").encode(errors="backslashreplace") for p in parts if p]
-    bytes_left = MAX_ERROR_BYTES
+    bytes_left = max_bytes
     for done, i in enumerate(sorted(range(len(texts)), key=lambda i: len(texts[i]))):
         share = bytes_left // (len(texts) - done)
         if len(texts[i]) > share:
@@ -88,7 +88,7 @@ def join_truncated(parts: list[str]) -> str:
     return b"\n".join(texts).decode(errors="ignore")
 
 
-def _error_message(error: BaseException) -> str:
+def error_message(error: BaseException) -> str:
     try:
         return str(error)
     except Exception:

@@ -6,7 +6,6 @@ import asyncio
 import datetime
 import decimal
 import inspect
-import json
 import operator
 import threading
 import time
@@ -20,11 +19,13 @@ from .._db.json import as_stored, to_jsonb
 from .._db.values import Time
 from .._literals import AbortReason, RunOutcome
 from .._text import Interval
-from ..errors import ChildFailed, raise_if_outcome, sqlstate
+from ..errors import Discard, StepFailed, raise_if_outcome
 from . import waits
-from .actions import CHECKPOINT_STEP, Action
+from .actions import CHECKPOINT_STEP
+from .backoff import would_retry
 from .enqueue_options import ChildOptions
 from .error_text import error_text
+from .final_failures import FAILURE_PREFIX, FinalFailure, failure_message
 from .lifecycle import run_sync
 from .run import BaseDefinition, JobRun, check_definition
 from .step_names import UsedNames
@@ -39,13 +40,31 @@ _CoroutineOf = Coroutine[Any, Any, T]
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _names_init_lock = threading.Lock()
-# Errors that mean a step can never be saved: invalid data, a PostgreSQL limit, too many steps, or
-# results that are too large.
-_PERMANENT_SQLSTATES = ("22", "54", "JQ003", "JQ004")
 
 
 class _Dataclass(Protocol):
     __dataclass_fields__: ClassVar[dict[str, Any]]
+
+
+class ChildHandle:
+    """A child job that `job.start` has enqueued."""
+
+    __slots__ = ("_call", "_job")
+
+    def __init__(self, job: Job, call: waits.ChildCall) -> None:
+        self._job = job
+        self._call = call
+
+    def result(self) -> Any:
+        """Waits for the child job, and returns its result.
+
+        This suspends the parent as `job.run` does, so wait for one result at a time. Await this
+        call in an `async def`.
+
+        Raises:
+            ChildFailed: If the child did not complete.
+        """
+        return self._job._wait("start", self._call.result)
 
 
 class Job:
@@ -104,8 +123,17 @@ class Job:
 
     @property
     def max_attempts(self) -> int:
-        """The maximum number of attempts, including the first."""
+        """The maximum number of attempts, including the first, as of the start of this run."""
         return self._run.max_attempts
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether an error would now use the job's last attempt.
+
+        Unlike comparing `attempt` with `max_attempts`, this takes into account that saving a step
+        restores the attempts.
+        """
+        return self._run.is_last_attempt
 
     @property
     def priority(self) -> int:
@@ -227,13 +255,11 @@ class Job:
             ServerError: If it is too large. A transactional handler gets its driver's error.
         """
         text = to_jsonb(value, "checkpoint")
-        return self._finish(self._save_checkpoint(text))
+        return self._finish(self._run.save_checkpoint, lambda: self._run.store_checkpoint(text))
 
-    async def _save_checkpoint(self, text: str) -> None:
-        await self._run.save_checkpoint(lambda: self._run.store_checkpoint(text))
-
-    def _finish(self, call: _CoroutineOf[Any]) -> Any:
+    def _finish(self, function: Callable[..., Awaitable[Any]], *args: Any) -> Any:
         """Returns the call for an async handler to await, or runs it for a sync handler."""
+        call = self._run.guard(function, *args)
         return call if self._run.is_async else run_sync(call)
 
     # For a sync `function`, step() is typed as returning Any, because whether the result must be
@@ -262,11 +288,16 @@ class Job:
         Steps can run in parallel, in tasks or threads. Running steps finish before the job fails or
         suspends. No step starts once the job is suspended or aborted.
 
+        An error in the step fails the attempt even if the handler catches it, unless the handler
+        retries the same step at once. To give up without a retry, raise `Discard` in the step. A
+        step that `asyncio.wait_for` or a `TaskGroup` cancels has failed too.
+
         Await this call in an `async def`. To nest a step in a new thread, start the thread with
         `contextvars.copy_context().run`.
 
         Args:
-            name: A name that is unique within the job. In a loop, include the index.
+            name: A name of up to 230 bytes that is unique within the job. In a loop, include the
+                index. Using a name twice marks the job dead.
             function: Does the work. It takes no arguments.
 
         Returns:
@@ -275,8 +306,9 @@ class Job:
                 shortest first.
 
         Raises:
+            StepFailed: Once the step has failed for good. The handler can catch that and go on.
             Suspended: If an earlier call has suspended the job.
-            asyncio.CancelledError: If the job has been aborted, or its handler has already failed.
+            asyncio.CancelledError: If the job has been aborted, or the attempt has already failed.
             RuntimeError: If the result is too large or cannot be serialized. The job is then marked
                 dead without a retry, even if the handler catches the error.
         """
@@ -284,70 +316,63 @@ class Job:
             "the second argument of step()", function, "a function, such as lambda: work()"
         )
         names = self._used_names
-        name = names.qualify_name(name)
-        names.check_unused(name)
-        return self._finish(self._step(names, name, function))
-
-    async def _step(self, names: UsedNames, name: str, function: Callable[[], Any]) -> Any:
-        result = await self._run.step(name, lambda: self._run_step(name, function))
-        names.mark_finished(name)
-        return result
-
-    async def _run_step(self, name: str, function: Callable[[], Any]) -> Any:
-        run = self._run
-        if run.steps is not None and name in run.steps:
-            return as_stored(run.steps[name])
-        value = function()
-        if run.is_async:
-            if inspect.isawaitable(value):
-                value = await value
-        elif inspect.iscoroutine(value):
-            value.close()
-            raise TypeError(f'step "{name}" is async, so its handler must be an async def')
-        raise_if_outcome(value)
-        run.check_result()
-        try:
-            text = to_jsonb(value, "result")
-            stored = as_stored(json.loads(text))  # the first run must see what a replay will see
-        except Exception as error:
-            raise self._record_step_error(name, error) from error
-        try:
-            await run.request(Action.STEP, name, text, is_save=True)
-        except Exception as error:
-            if (sqlstate(error) or "").startswith(_PERMANENT_SQLSTATES):
-                raise self._record_step_error(name, error) from error
-            # A step that wasn't awaited can outlive its job. No replay will need its result.
-            if run.outcome != "completed" or run.call_in_tx is not None:
-                raise
-        run.saved_steps[name] = stored
-        return stored
-
-    def _record_step_error(self, name: str, cause: Exception) -> Exception:
-        """Saves a step error on the run, so that the job fails even if the handler catches it."""
-        self._run.step_error = RuntimeError(
-            f'step "{name}" ran, but its result cannot be stored, '
-            f"so the job is not retried: {cause}"
+        full_name = names.qualify_name(name)
+        return self._finish(
+            self._run.step, full_name, lambda: self._run_step(names, full_name, name, function)
         )
-        return self._run.step_error
+
+    async def _run_step(
+        self, names: UsedNames, name: str, local_name: str, function: Callable[[], Any]
+    ) -> Any:
+        run = self._run
+        names.use(name)
+        try:
+            if run.final_failures is not None:
+                run.final_failures.check_retry(name)
+            if steps := run.steps:
+                if name in steps:
+                    return as_stored(steps[name])
+                if (message := steps.get(FAILURE_PREFIX + name)) is not None:
+                    earlier = Discard(f'step "{name}" failed in an earlier run: {message}')
+                    raise self._step_failed(name, StepFailed(local_name, message), earlier, None)
+            if run.final_failures is not None:
+                await run.go_on()
+            try:
+                value = function()
+                if run.is_async:
+                    if inspect.isawaitable(value):
+                        value = await value
+                elif inspect.iscoroutine(value):
+                    value.close()
+                    raise TypeError(f'step "{name}" is async, so its handler must be an async def')
+                raise_if_outcome(value)
+            except BaseException as error:
+                self._raise_if_final(name, local_name, error)
+                raise
+            run.check_result()
+            return await run.store_step(name, value)
+        except BaseException:
+            names.release(name)
+            raise
+
+    def _raise_if_final(self, name: str, local_name: str, raised: BaseException) -> None:
+        error = self._run.step_failure(raised)
+        if error is not None and not would_retry(self._run, error):
+            message = failure_message(error)
+            raise self._step_failed(name, StepFailed(local_name, message), error, message)
+
+    def _step_failed(
+        self, name: str, error: StepFailed, original: BaseException, unsaved: str | None
+    ) -> Exception:
+        run = self._run
+        run.mark_final(error, original)
+        return run.add_failure(name, FinalFailure(error, original, unsaved, run.may_repeat_step))
 
     @property
     def _used_names(self) -> UsedNames:
         with _names_init_lock:
             self._names = self._names or UsedNames(self._run)
             return self._names
-
-    async def _wait_as_step(
-        self, name: str, wait: Callable[..., Awaitable[Any]], *args: Any
-    ) -> Any:
-        self._used_names.check_unused(name)
-        try:
-            result = await wait(self._run, name, *args)
-        except ChildFailed:
-            # Mark the step name as used, since reusing it would return the same failed children.
-            self._used_names.mark_finished(name)
-            raise
-        self._used_names.mark_finished(name)
-        return result
 
     def suspend(
         self,
@@ -363,9 +388,9 @@ class Job:
         signal arrives, the handler runs again from the top, so put earlier side effects in steps.
         This includes a transactional handler's writes, because suspending commits its transaction.
 
-        Each call consumes one signal. A job can wait for only one thing at a time, so do not
-        combine waits with `asyncio.gather`. By default, later jobs in the same FIFO group wait too.
-        Await this call in an `async def`.
+        Each call consumes one signal. A job can wait for only one thing at a time, so combining
+        waits with `asyncio.gather` marks it dead. By default, later jobs in the same FIFO group
+        wait too. Await this call in an `async def`.
 
         Args:
             name: The signal name. With `any_of`, it only labels the wait.
@@ -385,8 +410,8 @@ class Job:
         if isinstance(any_of, str):
             raise TypeError("any_of must be a list of signal names")
         names = None if any_of is None else list(any_of)
-        wait = waits.for_signal(self._run, self._used_names, name, timeout, run_at, names)
-        return self._wait("suspend", wait)
+        arguments = self._run, self._used_names, name, timeout, run_at, names
+        return self._wait("suspend", waits.for_signal, *arguments)
 
     def run(
         self, step: str, child: BaseDefinition[P], payload: P, **options: Unpack[ChildOptions]
@@ -402,10 +427,39 @@ class Job:
         Raises:
             ChildFailed: If the child did not complete.
         """
-        check_definition("child", child)
-        step = self._used_names.qualify_name(step)
-        wait = self._wait_as_step(step, waits.for_child, child, payload, dict(options))
-        return self._wait("run", wait)
+        call = self._child_call(step, child, [payload], options)
+        return self._wait("run", call.result, self._used_names)
+
+    def start(
+        self, step: str, child: BaseDefinition[P], payload: P, **options: Unpack[ChildOptions]
+    ) -> Any:
+        """Enqueues one child job as a named step, without waiting for it.
+
+        To run different jobs in parallel, start them all, and then call each handle's `result` in
+        turn. The child is cancelled if the parent is, but keeps running if the parent completes or
+        fails. Await this call in an `async def`.
+
+        Args:
+            step: A step name, unique within this job.
+            child: The child job's definition.
+            payload: The job's input, stored as JSON.
+            **options: Enqueue options for the child. See `ChildOptions`.
+
+        Returns:
+            A `ChildHandle`.
+        """
+        call, names = self._child_call(step, child, [payload], options), self._used_names
+
+        async def start() -> ChildHandle:
+            names.use(call.name)
+            try:
+                await call.start()
+            except BaseException:
+                names.release(call.name)
+                raise
+            return ChildHandle(self, call)
+
+        return self._finish(self._run.step, call.name, start)
 
     def run_many(
         self,
@@ -432,17 +486,20 @@ class Job:
         Raises:
             ChildFailed: If any child did not complete, once all have finished.
         """
-        check_definition("child", child)
-        step = self._used_names.qualify_name(step)
-        items = as_list("payloads", payloads)
-        wait = self._wait_as_step(step, waits.for_children, child, items, dict(options))
-        return self._wait("run_many", wait)
+        call = self._child_call(step, child, as_list("payloads", payloads), options)
+        return self._wait("run_many", call.results, self._used_names)
 
-    def _wait(self, method: str, wait: _CoroutineOf[Any]) -> Any:
+    def _child_call(
+        self, step: str, child: BaseDefinition[P], payloads: list[P], options: ChildOptions
+    ) -> waits.ChildCall:
+        check_definition("child", child)
+        name = self._used_names.qualify_name(step)
+        return waits.ChildCall(self._run, name, child, payloads, dict(options))
+
+    def _wait(self, method: str, wait: Callable[..., Awaitable[Any]], *args: Any) -> Any:
         if self._run.definition.bulk is not None:
-            wait.close()
             raise RuntimeError(
                 f"a bulk handler cannot wait for signals or child jobs: call job.{method}() from a"
                 " regular handler"
             )
-        return self._finish(wait)
+        return self._finish(wait, *args)

@@ -20,17 +20,27 @@ import math
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
 
 from .._literals import AbortReason, RunOutcome
-from ..errors import Discard, RetryIn, Snooze, Suspended, unwrap_exception_group
+from ..errors import (
+    ChildFailed,
+    Discard,
+    RetryIn,
+    Snooze,
+    StepFailed,
+    Suspended,
+    unwrap_exception_group,
+)
+from .unwinding import RefusalCounter, WorkflowError, raise_unchained, slow_down
 
 T = TypeVar("T")
 RunState = Literal["active", "failing", "suspending", "ended"]
 
 MAX_AWAITED_STEP_NAMES = 3
-# How many seconds a wait allows for a step's error to reach the handler. Suspending would hide it.
-ERROR_PROPAGATION_TIME = 0.02
+# How many seconds a wait allows for a step's error to reach the handler, or for another thread to
+# start a second wait. Suspending would hide both.
+WAIT_HOLD_TIME = 0.02
 
 # Protects every run's state. It is held only briefly, and a lock per run would slow down all jobs.
 _lock = threading.RLock()
@@ -39,15 +49,35 @@ _lock = threading.RLock()
 class _Scope:
     """Whose code is running: a step's, or without a step, middleware's. Handlers have no scope."""
 
-    __slots__ = ("interrupted", "parent", "run", "step", "task", "thread")
+    __slots__ = ("interrupted", "may_repeat", "parent", "run", "step", "task", "thread")
 
     def __init__(self, run: Lifecycle, step: str | None, parent: _Scope | None) -> None:
         self.run = run
         self.step = step
         self.parent = parent
         self.interrupted = False  # see _interrupt_caller(); also set once the step has finished
+        self.may_repeat = True  # see may_repeat_step
         self.task: asyncio.Task[Any] | None = None
         self.thread = threading.get_ident()
+
+
+class _FailedCall(NamedTuple):
+    """A step or wait whose error is not final, and therefore fails the attempt."""
+
+    step: str | None  # None for a wait
+    error: BaseException
+    caller: _Scope | None
+    may_repeat: bool  # whether the handler can retry it in this run
+
+    def hint(self) -> str:
+        """Explains why a job is retried although its handler caught the error."""
+        if self.step is None:
+            return "An error from a wait fails the attempt even if it is caught."
+        return (
+            f'Step "{self.step}" is retried even though the handler tried to go on, because a'
+            " handler can only act on a step's final failure. To give up at once, raise Discard in"
+            " the step, or catch the error inside the step."
+        )
 
 
 _current_scope: contextvars.ContextVar[_Scope | None] = contextvars.ContextVar(
@@ -72,30 +102,46 @@ def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
 
 class Lifecycle(abc.ABC):
     __slots__ = (
+        "_failed_calls",
         "_handler_interrupted",
         "_handler_thread",
+        "_is_waiting",
         "_listeners",
+        "_original_errors",
+        "_refusals",
         "_running_steps",
         "_step_failed",
-        "_waits",
         "abort_reason",
+        "attempt_limit",
+        "attempts_used",
+        "error_hint",
+        "failed_finally",
+        "fatal_error",
+        "is_abandoned",
         "may_suspend",
         "outcome",
         "state",
-        "step_error",
         "stuck_after",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, attempts_used: int, attempt_limit: int) -> None:
         self.state: RunState = "active"
         self.outcome: RunOutcome | None = None  # how the run ended; final once the state is "ended"
         self.abort_reason: AbortReason | None = None  # why the handler was asked to stop
-        self.step_error: Exception | None = None  # a step ran, but its result can never be stored
+        self.attempts_used = attempts_used  # those that count toward the limit, including this one
+        self.attempt_limit = attempt_limit
+        self.fatal_error: BaseException | None = None  # marks the job dead, even if it is caught
+        self.failed_finally = False  # the handler has raised a failure that no retry would change
+        self.error_hint: str | None = None  # shown with the handler's error
+        self.is_abandoned = False  # see guard()
         self.may_suspend = False  # the server may have suspended the job, but has not responded
         self.stuck_after = math.inf  # seconds until we log the steps that the run is waiting for
         self._running_steps: tuple[_Scope, ...] = ()  # includes checkpoints being saved
+        self._failed_calls: tuple[_FailedCall, ...] = ()
+        self._original_errors: dict[Exception, BaseException] | None = None  # see mark_final()
+        self._refusals: RefusalCounter | None = None
         self._step_failed = False  # a step has raised since the last wait
-        self._waits = 0  # the open wait, plus any that were rejected for overlapping with it
+        self._is_waiting = False
         self._handler_interrupted = False  # see _interrupt_caller()
         self._handler_thread = 0  # the ID of a sync handler's thread
         self._listeners: tuple[Callable[[], object], ...] = ()  # see _until()
@@ -113,6 +159,10 @@ class Lifecycle(abc.ABC):
         return self.state == "ended"
 
     @property
+    def is_last_attempt(self) -> bool:
+        return self.attempts_used >= self.attempt_limit
+
+    @property
     def presumed_lost(self) -> bool:
         """Whether the local lease timer expired, but the server hasn't confirmed the loss."""
         return self.abort_reason == "lost" and self.state != "ended"
@@ -122,44 +172,66 @@ class Lifecycle(abc.ABC):
     def call_handler(self, handler: Callable[..., T], *args: Any) -> T:
         """Calls the handler. Its error is raised only after the running steps have finished."""
         self._handler_thread = threading.get_ident()
-        if self.state == "failing":  # its transaction is being retried
-            self._move("failing", "active")
+        if self.state == "failing":
+            self._restart()
         try:
             value = handler(*args)
-            if self.step_error is not None or self.abort_reason is not None:
+            if self._failed_calls or self.abort_reason or self._handler_interrupted:
                 self._check_handler_result()
-        except BaseException:
-            run_sync(self._fail(is_async=False))
+        except BaseException as error:
+            run_sync(self._fail(error, is_async=False))
             raise
         return value
 
     async def call_handler_async(self, handler: Callable[..., Awaitable[T]], *args: Any) -> T:
-        """Like `call_handler`, but for an async handler."""
+        """Like `call_handler`, but for an async handler. See also `until_abandoned`."""
         if self.state == "failing":
-            self._move("failing", "active")
+            self._restart()
         try:
             value = await handler(*args)
-            if self.step_error is not None or self.abort_reason is not None:
+            if self._failed_calls or self.abort_reason or self._handler_interrupted:
                 self._check_handler_result()
         except GeneratorExit:  # the event loop is gone, so we cannot wait
             raise
-        except BaseException:
-            await self._fail(is_async=True)
+        except BaseException as error:
+            await self._fail(error, is_async=True)
             raise
         return value
 
+    def _restart(self) -> None:
+        """The handler's transaction is being retried."""
+        self._failed_calls, self.error_hint = (), None
+        self._handler_interrupted = self.failed_finally = False
+        self._move("failing", "active")
+
     def _check_handler_result(self) -> None:
-        if self.step_error is not None or self.outcome == "timeout":
-            raise self.step_error or asyncio.CancelledError("timeout")
+        if self.fatal_error is not None or self.outcome == "timeout":
+            raise asyncio.CancelledError(self.abort_reason or "failed")
+        if self._failed_calls:
+            self._refuse()
         self.check_result()
 
     def check_result(self) -> None:
         """Raises if the current step or handler may have returned an incomplete result."""
         scope = self._scope
+        if self._failed_calls and scope is not None and self._encloses_failed_call(scope):
+            self._refuse()
         if self._handler_interrupted if scope is None else scope.interrupted:
             raise asyncio.CancelledError(self.abort_reason or "failed")
 
-    async def _fail(self, is_async: bool) -> None:
+    def _error_to_report(self, raised: BaseException) -> BaseException:
+        if self.fatal_error is not None:
+            return self.fatal_error
+        error, calls = self._unwrap(raised), self._failed_calls
+        # A handler that was kept from going on, perhaps from undoing its work, must be retried.
+        if calls and self._handler_interrupted and not self._is_failed_call(error):
+            self.error_hint = calls[0].hint()
+            return calls[0].error
+        return self.original_error(error)
+
+    async def _fail(self, raised: BaseException, is_async: bool) -> None:
+        """Waits for the running steps. Raises if another error is to be reported instead."""
+        error = self._error_to_report(raised)
         self._move("active", "failing")
         if self.abort_reason is None:
             try:
@@ -168,6 +240,11 @@ class Lifecycle(abc.ABC):
                 # The handler no longer awaits these steps, so it cannot pass an abort on to them.
                 if self.abort_reason is not None:
                     self._cancel_steps()
+        try:
+            if error is not raised:
+                raise_unchained(error)
+        finally:
+            del error, raised  # break the reference cycle through the traceback
 
     def settle(self, error: BaseException | None) -> RunOutcome:
         """Sets and returns the outcome for the result or error of the handler or its middleware.
@@ -176,7 +253,7 @@ class Lifecycle(abc.ABC):
         """
         with _lock:
             if self.state != "ended":
-                if self.step_error is not None:
+                if self.fatal_error is not None:
                     self.outcome = "failed"
                 elif error is None:
                     self.outcome = "completed"
@@ -281,7 +358,153 @@ class Lifecycle(abc.ABC):
         finally:
             _current_scope.reset(token)
 
+    # Failures
+
+    def fail_fatally(self, message: str, cause: BaseException | None = None) -> NoReturn:
+        """Marks the job dead for a mistake in its code, even if the handler catches the error."""
+        with _lock:
+            if self.fatal_error is None:
+                self.fatal_error = WorkflowError(message)
+                self.fatal_error.__cause__ = cause
+            self._interrupt_caller()
+            self._notify()
+            raise self.fatal_error
+
+    def mark_final(self, error: StepFailed | ChildFailed, original: BaseException) -> None:
+        """Records that the job must die with `original` if `error` leaves the handler."""
+        with _lock:
+            originals = self._original_errors = self._original_errors or {}
+            if isinstance(original, StepFailed):  # from a nested step
+                original = originals.get(original, original)
+            originals[error] = original
+
+    def original_error(self, error: BaseException) -> BaseException:
+        """Undoes the replacement of an error by StepFailed, now that nothing can act on it."""
+        originals = self._original_errors or {}
+        if not (isinstance(error, StepFailed | ChildFailed) and error in originals):
+            return error
+        self.failed_finally = True
+        return originals[error]
+
+    def clear_errors(self) -> None:
+        """Drops the errors, whose tracebacks hold the handler's locals in reference cycles."""
+        self.fatal_error = self._original_errors = None
+        self._failed_calls = ()
+
+    def step_failure(self, raised: BaseException) -> BaseException | None:
+        """Returns the current step's own failure, which is the only kind that can be final.
+
+        Returns None for a request to snooze or exit, or a result of the run stopping.
+        """
+        scope = self._scope
+        assert scope is not None
+        if self._is_stopped or scope.interrupted:
+            return None
+        error = unwrap_exception_group(self._error_of_call(scope.step, raised))
+        is_failure = isinstance(error, Exception) and not isinstance(error, Snooze | ChildFailed)
+        return error if is_failure else None
+
+    @property
+    def may_repeat_step(self) -> bool:
+        """Whether the current step can run again in this run.
+
+        If it has nested steps or waits, it cannot, because only a replay would skip them.
+        """
+        return self._scope is not None and self._scope.may_repeat
+
+    def forbid_repeat(self) -> None:
+        """Makes `may_repeat_step` false for the current step and those that enclose it."""
+        for scope in _enclosing_scopes(self._scope):
+            scope.may_repeat = False
+
+    def _error_of_call(self, step: str | None, raised: BaseException) -> BaseException:
+        """Returns the error to record for a step or wait that was not refused."""
+        if not isinstance(raised, asyncio.CancelledError):
+            return self._unwrap(raised)
+        call = "a wait" if step is None else f'step "{step}"'
+        error = RuntimeError(f"{call} was cancelled, for example by wait_for() or a TaskGroup")
+        return error.with_traceback(raised.__traceback__)
+
+    def _unwrap(self, error: BaseException) -> BaseException:
+        """Looks through a TaskGroup's error, if it has only final failures and one failed call."""
+        if not isinstance(error, BaseExceptionGroup):
+            return error
+        members = [self._unwrap(member) for member in error.exceptions]
+        others = [each for each in members if not isinstance(each, StepFailed | ChildFailed)]
+        if not others:
+            return members[0]
+        return others[0] if len(others) == 1 and self._is_failed_call(others[0]) else error
+
+    def _is_refusal(self, error: BaseException) -> bool:
+        """Whether jobq has raised this error in the caller because the run cannot continue."""
+        if not isinstance(error, asyncio.CancelledError):
+            return isinstance(error, Suspended | WorkflowError)
+        scope = self._scope
+        is_interrupted = self._handler_interrupted if scope is None else scope.interrupted
+        return is_interrupted or self._is_stopped
+
+    def _on_step_error(self, scope: _Scope, raised: BaseException) -> None:
+        if isinstance(raised, StepFailed):
+            raised.__context__ = None  # the first run must see no more than a replay does
+        with _lock:
+            self._step_failed = True
+            if scope.interrupted or self._is_refusal(raised):
+                return
+            if isinstance(error := self._error_of_call(scope.step, raised), ChildFailed):
+                return
+            # This error replaces those of the nested calls.
+            self._forget_failed_calls(lambda call: scope in _enclosing_scopes(call.caller))
+            if not isinstance(error, StepFailed):
+                self._add_failed_call(
+                    _FailedCall(scope.step, error, scope.parent, scope.may_repeat)
+                )
+
+    def _add_failed_call(self, call: _FailedCall) -> None:
+        with _lock:
+            if self.state in ("active", "failing"):
+                self._failed_calls += (call,)
+
+    def _forget_failed_calls(self, matches: Callable[[_FailedCall], bool]) -> bool:
+        """Returns whether any call has matched. The caller must hold the lock."""
+        calls = self._failed_calls
+        self._failed_calls = tuple(call for call in calls if not matches(call))
+        return len(self._failed_calls) < len(calls)
+
+    def _is_failed_call(self, error: BaseException) -> bool:
+        return any(call.error is error for call in self._failed_calls)
+
+    def _encloses_failed_call(self, step: _Scope) -> bool:
+        return any(step in _enclosing_scopes(call.caller) for call in self._failed_calls)
+
+    async def guard(self, call: Callable[..., Awaitable[T]], *args: Any) -> T:
+        """Runs a step, wait or checkpoint for a handler, which may swallow errors endlessly."""
+        if self.is_abandoned:
+            await slow_down(self.is_async)
+        try:
+            return await call(*args)
+        except BaseException as error:
+            is_refusal = self._is_refusal(error)
+            if not (is_refusal or isinstance(error, StepFailed | ChildFailed)):
+                raise
+            self._refusals = self._refusals or RefusalCounter()
+            if not self._refusals.is_endless(is_refusal):
+                raise
+            if not (is_refusal or self.is_over) and self.fatal_error is None:
+                # Refusals get past `except Exception`, so the handler can still unwind normally.
+                self.fatal_error = self.original_error(error)
+                self._refuse()
+            if not self.is_abandoned:
+                self.is_abandoned = True
+                self.log(logging.ERROR, "keeps catching BaseException in a loop: re-raise it")
+            raise
+
     # Steps and waits
+
+    @property
+    def _is_stopped(self) -> bool:
+        """Whether `raise_if_stopped` would raise."""
+        is_over = self.state in ("ended", "suspending")
+        return is_over or self.fatal_error is not None or self.abort_reason is not None
 
     def raise_if_over(self) -> None:
         """Raises if the job has no lease to write with."""
@@ -290,7 +513,7 @@ class Lifecycle(abc.ABC):
         if self.outcome == "suspended":
             raise Suspended
         if self.outcome == "completed":
-            raise RuntimeError(
+            raise WorkflowError(
                 "cannot run a step or wait after the job has finished. Did you forget an await?"
             )
         raise asyncio.CancelledError(self.abort_reason or self.outcome)
@@ -298,19 +521,36 @@ class Lifecycle(abc.ABC):
     def raise_if_stopped(self) -> None:
         """Raises if no step may start, wherever it is called."""
         self.raise_if_over()
-        if self.step_error is not None:
-            raise self.step_error
-        if self.abort_reason is not None:
-            raise asyncio.CancelledError(self.abort_reason)
+        # The fatal error is not raised again, because `except Exception` could loop on it.
+        if self.fatal_error is not None or self.abort_reason is not None:
+            raise asyncio.CancelledError(self.abort_reason or "failed")
 
     def _check_can_start(self, is_wait: bool = False) -> None:
+        """Once a call has failed, only an unaffected running step may go on, and not to a wait."""
         self.raise_if_stopped()
-        if self.state != "failing":
+        if self.state != "failing" and not self._failed_calls:
             return
         caller = self._scope
-        if is_wait or caller is None or caller.interrupted:
-            self._interrupt_caller()
-            raise asyncio.CancelledError("failed")
+        if is_wait or caller is None or caller.interrupted or self._encloses_failed_call(caller):
+            self._refuse()
+
+    def _check_step(self, name: str) -> None:
+        if self._failed_calls and self.state == "active":
+            self.raise_if_stopped()
+            if self._forget_failed_calls(lambda call: call.step == name and call.may_repeat):
+                return
+        self._check_can_start()
+
+    def _check_checkpoint(self) -> None:
+        self.raise_if_over()
+        if self._failed_calls:
+            self._check_can_start()
+
+    def _refuse(self) -> NoReturn:
+        """Fails the attempt, and unwinds the caller."""
+        self._interrupt_caller()
+        self._move("active", "failing")
+        raise asyncio.CancelledError("failed")
 
     def _interrupt_caller(self) -> None:
         """Records that a call has raised because the run is stopping.
@@ -331,31 +571,43 @@ class Lifecycle(abc.ABC):
             raise
 
     def step(self, name: str, work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
-        """Runs a step, including the saving of its result."""
-        return self._interruptible(self._track(name, work, self._check_can_start))
+        """Runs a step, including the saving of its result.
+
+        Unless its error is final, the attempt fails even if the error is caught. The only way
+        around that is to retry the same step at once.
+        """
+        return self._interruptible(self._track(name, work, is_step=True))
 
     def save_checkpoint(self, save: Callable[[], Awaitable[None]]) -> Awaitable[None]:
-        """Saves a checkpoint. Unlike starting a step, that is allowed until the run is over."""
-        return self._track("checkpoint", save, self.raise_if_over)
+        """Saves a checkpoint.
 
-    async def _track(
-        self, name: str, work: Callable[[], Awaitable[T]], check: Callable[[], None]
-    ) -> T:
+        Unlike starting a step, that is allowed until the run is over, unless it could move past a
+        failed step.
+        """
+        return self._track("checkpoint", save, is_step=False)
+
+    async def _track(self, name: str, work: Callable[[], Awaitable[T]], is_step: bool) -> T:
         scope, is_async = _Scope(self, name, self._scope), self.is_async
         if is_async:
             scope.task = asyncio.current_task()
         while True:
             with _lock:
                 if not self.may_suspend:
-                    check()
+                    if is_step:
+                        self._check_step(name)
+                    else:
+                        self._check_checkpoint()
                     self._running_steps += (scope,)
                     break
             await self._until(lambda: not self.may_suspend, is_async)
+        if is_step and scope.parent is not None:
+            self.forbid_repeat()
         token = _current_scope.set(scope)
         try:
             return await work()
-        except Exception:
-            self._step_failed = True
+        except BaseException as error:
+            if is_step:
+                self._on_step_error(scope, error)
             raise
         finally:
             scope.interrupted, scope.task = True, None
@@ -382,30 +634,36 @@ class Lifecycle(abc.ABC):
         with _lock:
             self._check_can_start(is_wait=True)
             self._check_thread()
-            self._waits += 1
-            self._check_single_wait()
+            if self._is_waiting:
+                # The first wait would suspend the job, and nothing would wake it for this one.
+                self.fail_fatally(
+                    "a job can only wait for one thing at a time: give suspend() a timeout or"
+                    " any_of, or start() each child job and then get their results one by one"
+                )
+            self._is_waiting = True
+        self.forbid_repeat()
         try:
             if self.is_async:
                 # Let any concurrent wait start, so that we detect it now. Once the job is
                 # suspended, it is too late to fail the attempt.
                 await asyncio.sleep(0)
-                self._check_single_wait()
+                self.raise_if_stopped()
             if (earlier := await find()) is not None:
                 return earlier
             await self._prepare_to_suspend()
             return await send()
+        except BaseException as error:
+            # A wait that is cancelled before it is sent has no outcome that could differ later.
+            is_withdrawn = isinstance(error, asyncio.CancelledError) and not self.may_suspend
+            if not (is_withdrawn or self.abort_reason or self._is_refusal(error)):
+                self._add_failed_call(
+                    _FailedCall(None, self._error_of_call(None, error), self._scope, False)
+                )
+            raise
         finally:
             with _lock:
-                self._waits, self.may_suspend = 0, False
+                self._is_waiting = self.may_suspend = False
             self._notify()
-
-    def _check_single_wait(self) -> None:
-        """The first wait would suspend the job, and nothing would wake it for the second."""
-        if self._waits > 1:
-            raise RuntimeError(
-                "a job can only wait for one thing at a time: use suspend(name, any_of=...) to"
-                " wait for one of several signals, or run_many() to wait for several child jobs"
-            )
 
     def _check_thread(self) -> None:
         """Rejects a wait from a thread that a running step has probably started.
@@ -414,7 +672,7 @@ class Lifecycle(abc.ABC):
         """
         is_unknown = self._scope is None and threading.get_ident() != self._handler_thread
         if is_unknown and any(step.thread == self._handler_thread for step in self._running_steps):
-            raise RuntimeError(
+            self.fail_fatally(
                 "a job cannot wait while a step is running in another thread: wait in that step's"
                 " thread, or after the step has finished"
             )
@@ -426,13 +684,15 @@ class Lifecycle(abc.ABC):
         def is_alone() -> bool:
             return enclosing.issuperset(self._running_steps)
 
+        def is_refused() -> bool:
+            return self.state != "active" or self._is_stopped
+
+        must_hold = not self.is_async and threading.get_ident() != self._handler_thread
         while True:
             await self._wait_for_steps("active", is_alone, self.is_async)
-            if self._step_failed:
-                self._step_failed = False
-                await self._until(
-                    lambda: self.state != "active", self.is_async, ERROR_PROPAGATION_TIME
-                )
+            if must_hold or self._step_failed:
+                must_hold = self._step_failed = False
+                await self._until(is_refused, self.is_async, WAIT_HOLD_TIME)
             with _lock:
                 self._check_can_start(is_wait=True)
                 if is_alone() and not self._step_failed:
@@ -440,7 +700,7 @@ class Lifecycle(abc.ABC):
                     return
 
     def _is_idle(self) -> bool:
-        return not (self._running_steps or self._waits)
+        return not (self._running_steps or self._is_waiting)
 
     async def _wait_for_steps(
         self, state: RunState, is_ready: Callable[[], bool], is_async: bool

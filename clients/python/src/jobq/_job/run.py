@@ -15,20 +15,21 @@ import threading
 import time
 import types
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Generic, NamedTuple, NoReturn, Protocol, TypeVar
 
 from .. import _text
 from .._checks import check_type
 from .._db.connection import Rows
 from .._db.dequeue import CRASH_USES_ATTEMPT, HAS_FINISHED_WAITS, IS_CHILD, RawPayload
-from .._db.json import as_stored
+from .._db.json import as_stored, to_jsonb
 from .._db.queue_settings import QueueOptions
 from .._literals import RunOutcome
 from .._text import UnreadableJson
-from ..errors import Discard, RetryIn, ServerError
+from ..errors import Discard, RetryIn, ServerError, sqlstate
 from .actions import CHECKPOINT_STEP, Action
+from .final_failures import FinalFailure, FinalFailures
 from .lifecycle import Lifecycle
-from .outcomes import LEASE_NOT_RENEWED, NoHandler, Outcome
+from .outcomes import LEASE_NOT_RENEWED, Fail, NoHandler, Outcome
 from .update_buffer import UpdateBuffer
 
 P = TypeVar("P")
@@ -38,9 +39,12 @@ Backoff = Callable[[int, BaseException], _text.Interval | RetryIn | Discard | No
 Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
 
 DEFAULT_PRIORITY = 1000  # lower numbers start first
+# Errors that mean a step can never be saved: invalid data, a PostgreSQL limit, too many steps, or
+# results that are too large.
+_PERMANENT_SQLSTATES = ("22", "54", "JQ003", "JQ004")
 
 _log = logging.getLogger("jobq")
-_updates_init_lock = threading.Lock()
+_init_lock = threading.Lock()
 _NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
 
 
@@ -172,6 +176,7 @@ class JobRun(Lifecycle):
         "deadline",
         "definition",
         "enqueued_at",
+        "final_failures",
         "finished_waits",
         "finishing_in_tx",
         "flags",
@@ -195,6 +200,7 @@ class JobRun(Lifecycle):
         "queue_pattern",
         "released_without_tx",
         "report",
+        "retry_plans",
         "returned_awaitable",
         "started_at",
         "steps",
@@ -225,8 +231,9 @@ class JobRun(Lifecycle):
         max_attempts: int = 1,
         priority: int = DEFAULT_PRIORITY,
         enqueued_at: int = 0,
+        attempts_used: int = 1,
     ) -> None:
-        Lifecycle.__init__(self)
+        Lifecycle.__init__(self, attempts_used, max_attempts - attempt + attempts_used)
         self.id = job_id
         self.name = name
         self.queue = queue
@@ -246,6 +253,8 @@ class JobRun(Lifecycle):
         self._checkpoints_sent = 0
         self._cached_checkpoint_number = 0  # which save `steps` holds, counting from 1
         self.finished_waits: dict[str, Any] | None = None  # fetched when first needed
+        self.final_failures: FinalFailures | None = None  # created lazily
+        self.retry_plans: tuple[tuple[BaseException, int, Fail], ...] = ()  # see plan_retry()
         # The handler's exception, which a framework adapter saves for its on_finished hook.
         self.task_error: BaseException | None = None
         self.lease_duration = 0.0  # seconds
@@ -360,16 +369,65 @@ class JobRun(Lifecycle):
         self.raise_if_over()
         return await self._receive(self.call(action, *values), is_save)
 
+    def on_saved(self, step: str) -> None:
+        """The server restores a job's attempts when it commits a step under a new name."""
+        if self.attempts_used > 1 and self.call_in_tx is None and step not in self.saved_steps:
+            self.attempts_used = 1
+
+    async def store_step(self, name: str, value: object) -> Any:
+        """Saves a step's result, and returns it as a replay will see it."""
+        try:
+            text = to_jsonb(value, "result")
+            stored = as_stored(json.loads(text))
+        except Exception as error:
+            self._fail_to_store(name, error)
+        try:
+            await self.request(Action.STEP, name, text, is_save=True)
+        except asyncio.CancelledError:
+            self.forbid_repeat()  # the server may yet store this result, and would then keep it
+            raise
+        except Exception as error:
+            if (sqlstate(error) or "").startswith(_PERMANENT_SQLSTATES):
+                self._fail_to_store(name, error)
+            # A step that wasn't awaited can outlive its job. No replay will need its result.
+            if self.outcome != "completed" or self.call_in_tx is not None:
+                raise
+        self.on_saved(name)
+        self.saved_steps[name] = stored
+        return stored
+
+    def _fail_to_store(self, name: str, cause: Exception) -> NoReturn:
+        text = f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
+        self.fail_fatally(f"{text}: {cause}", cause)
+
+    def add_failure(self, name: str, failure: FinalFailure) -> Exception:
+        """Records a final failure that the handler is about to receive, and returns its error."""
+        with _init_lock:
+            self.final_failures = self.final_failures or FinalFailures(self, self.store_step)
+        self.final_failures.add(name, failure)
+        return failure.error
+
+    async def save_failures(self) -> None:
+        if self.final_failures is not None:
+            await self.final_failures.save()
+
+    async def go_on(self) -> None:
+        """Saves the failures that the handler has received, before it does something new."""
+        await self.save_failures()
+        self.raise_if_stopped()
+
     async def store_checkpoint(self, text: str) -> None:
         """Sends a checkpoint, and then caches it in `steps` unless a later one is already there.
 
         The server stores overlapping saves in the order they were sent, but the tasks or threads
         that sent them can wake up in any order.
         """
+        await self.save_failures()
         with self._checkpoint_lock:
             self._checkpoints_sent = number = self._checkpoints_sent + 1
             response = self.call(Action.CHECKPOINT, text)
         await self._receive(response, is_save=True)
+        self.on_saved(CHECKPOINT_STEP)
         with self._checkpoint_lock:
             if number > self._cached_checkpoint_number:
                 self._cached_checkpoint_number = number
@@ -396,7 +454,7 @@ class JobRun(Lifecycle):
         self, lines: Iterable[str] = (), cost: int | None = None, progress: str | None = None
     ) -> None:
         """Buffers log lines, a cost or a progress value for the worker to send."""
-        with _updates_init_lock:
+        with _init_lock:
             self.updates = self.updates or UpdateBuffer()
         self.updates.add(lines, cost, progress)
         self.writer.on_update_buffered(self)
@@ -428,8 +486,10 @@ class JobRun(Lifecycle):
         Tracebacks hold those locals in reference cycles, some of them inside asgiref, and the
         garbage collector may not run for many jobs.
         """
+        super().clear_errors()
         errors = [self.task_error]
-        self.task_error = self.step_error = None
+        self.task_error = self.final_failures = None
+        self.retry_plans = ()
         while errors:
             error = errors.pop()
             if error is not None and error.__traceback__ is not None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import inspect
 import json
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
 
 from .. import _text
 from .._db import drivers
@@ -16,8 +18,35 @@ from .._db.values import Time
 from .._text import Interval
 from ..errors import Child, ChildFailed
 from .actions import Action
+from .error_text import join_truncated
+from .final_failures import FAILURE_PREFIX, FinalFailure
 from .run import BaseDefinition, InMemoryWriter, JobRun
 from .step_names import UsedNames
+
+T = TypeVar("T")
+
+# The children's IDs are saved as a step with this prefix, so that no other step can read them.
+CHILDREN_PREFIX = "jobq.children:"
+# The errors of one call's children share this space, so that they can be saved.
+MAX_ERRORS_BYTES = 65536
+MIN_ERROR_BYTES = 100
+
+
+async def _wait(
+    run: JobRun, find: Callable[[], Awaitable[T | None]], send: Callable[[], Awaitable[T]]
+) -> T:
+    """Like `Lifecycle.wait`, but also goes on from the failures that the handler has received."""
+
+    async def find_and_save() -> T | None:
+        if (earlier := await find()) is not None:
+            await run.save_failures()
+        return earlier
+
+    async def save_and_send() -> T:
+        await run.go_on()
+        return await send()
+
+    return await run.wait(find_and_save, save_and_send)
 
 
 def _raise_if_suspended(run: JobRun, status: str | None) -> None:
@@ -62,7 +91,7 @@ async def for_signal(
         _raise_if_suspended(run, status)
         return {"payload": text and json.loads(text)}
 
-    received = (await run.wait(find, send))["payload"]
+    received = (await _wait(run, find, send))["payload"]
     used_names.finished_waits.add(wait)
     if received is None:
         return None
@@ -71,68 +100,130 @@ async def for_signal(
     return received["payload"] if any_of is None else received
 
 
-async def for_child(
-    run: JobRun, step: str, child: BaseDefinition[Any], payload: Any, options: dict[str, Any]
-) -> Any:
-    return (await for_children(run, step, child, [payload], options))[0]
+class ChildCall:
+    """One call of `job.run`, `job.run_many` or `job.start`. `name` is its qualified step name."""
+
+    def __init__(
+        self,
+        run: JobRun,
+        name: str,
+        child: BaseDefinition[Any],
+        payloads: list[Any],
+        options: dict[str, Any],
+    ) -> None:
+        self.name = name
+        self._run = run
+        self._step = CHILDREN_PREFIX + name
+        self._child = child
+        self._payloads = payloads
+        self._options = options
+        self._is_spawned = self._step in run.saved_steps
+        self._performed: list[Child] | None = None  # the children that `perform` has run
+        self._outcome: list[Any] | ChildFailed | None = None
+
+    async def start(self) -> None:
+        """Enqueues the children, unless an earlier run has."""
+        if self._is_spawned:
+            return
+        await self._run.go_on()
+        if isinstance(self._run.writer, InMemoryWriter):
+            self._performed = self._perform(self._run.writer)
+        else:
+            await self._spawn(Action.SPAWN)
+
+    async def result(self, used_names: UsedNames | None = None) -> Any:
+        return (await self.results(used_names))[0]
+
+    async def results(self, used_names: UsedNames | None = None) -> list[Any]:
+        """Waits for the children. Unless `start` has taken the name, pass `used_names`."""
+        if self._outcome is None:
+            self._outcome = await self._wait_for_outcome(used_names)
+        if isinstance(self._outcome, ChildFailed):
+            raise self._outcome
+        return self._outcome
+
+    async def _wait_for_outcome(self, used_names: UsedNames | None) -> list[Any] | ChildFailed:
+        run = self._run
+        saved = run.saved_steps.get(FAILURE_PREFIX + self._step)
+
+        async def find() -> list[Child] | None:
+            if used_names is not None:
+                used_names.use(self.name)
+            return await self._find(saved or [])
+
+        children = await _wait(run, find, self._run_children)
+        if not (failed := saved or _failed_children(children)):
+            return [child.result for child in children]
+        by_id = {int(f["id"]): Child(int(f["id"]), f["state"], None, f["error"]) for f in failed}
+        error = ChildFailed(self._child.name, [by_id.get(child.id, child) for child in children])
+        if saved:
+            run.mark_final(error, error)
+        run.add_failure(self._step, FinalFailure(error, error, None if saved else failed, False))
+        return error
+
+    async def _find(self, failed: list[dict[str, Any]]) -> list[Child] | None:
+        """Returns the children that an earlier run has spawned, if all of them have finished.
+
+        Those in `failed` count as finished, even if they have been retried.
+        """
+        if not (ids := self._run.saved_steps.get(self._step)):
+            return None
+        finished = (await _load_finished_waits(self._run))["children"]
+        for child in failed:
+            finished.setdefault(child["id"], {"state": "dead", "result": None, "error": None})
+        if not all(str(job_id) in finished for job_id in ids):
+            return None
+        return [Child(int(job_id), **finished[str(job_id)]) for job_id in ids]
+
+    async def _run_children(self) -> list[Child]:
+        """Enqueues the child jobs, unless that has been done, and waits for them."""
+        if isinstance(self._run.writer, InMemoryWriter):
+            return self._performed or self._perform(self._run.writer)
+        if not (self._is_spawned or self._payloads):
+            return []
+        status, text = await self._spawn(Action.AWAIT)
+        _raise_if_suspended(self._run, status)
+        return [Child(*row) for row in json.loads(text or "[]")]
+
+    async def _spawn(self, action: Action) -> tuple[str | None, ...]:
+        """Sends an operation that enqueues the children, and creates their queue if necessary."""
+        run, child = self._run, self._child
+        queue = self._options.get("queue", child.queue)
+        with (
+            contextlib.nullcontext("[]")
+            if self._is_spawned
+            else child.serialize_children(self._payloads, self._options)
+        ) as jobs:
+            ((_, status, children),) = await run.request(action, self._step, jobs, queue)
+            if status is None:
+                statement = next(ensure_queue(queue, **child.queue_options))
+                assert isinstance(statement, tuple)
+                sql = drivers.format_placeholders(statement[0], "$#")
+                await run.request(Action.QUERY, sql, *statement[1])
+                ((_, status, children),) = await run.request(action, self._step, jobs, queue)
+        self._is_spawned = True
+        run.on_saved(self._step)
+        return status, children
+
+    def _perform(self, server: InMemoryWriter) -> list[Child]:
+        child, payloads = self._child, self._payloads
+        with child.serialize_children(payloads, self._options, in_middleware=False):  # validates
+            return [_perform_child(n, child, item, server) for n, item in enumerate(payloads)]
 
 
-async def for_children(
-    run: JobRun, step: str, child: BaseDefinition[Any], payloads: list[Any], options: dict[str, Any]
-) -> list[Any]:
-    children = await run.wait(
-        lambda: _find_children(run, step),
-        lambda: _run_children(run, step, child, payloads, options),
-    )
-    if any(item.state != "completed" for item in children):
-        raise ChildFailed(child.name, children)
-    return [item.result for item in children]
+def _failed_children(children: list[Child]) -> list[dict[str, Any]]:
+    """Returns the children that did not complete, in the form in which they are saved."""
+    failed = [child for child in children if child.state != "completed"]
+    max_bytes = max(MAX_ERRORS_BYTES // (len(failed) or 1), MIN_ERROR_BYTES)
+    return [
+        {"id": str(job_id), "state": state, "error": error and join_truncated([error], max_bytes)}
+        for job_id, state, _, error in failed
+    ]
 
 
-async def _find_children(run: JobRun, step: str) -> list[Child] | None:
-    """Returns the children that an earlier run has spawned, if all of them have finished."""
-    ids = (run.steps or {}).get(step)
-    if not (ids and isinstance(ids, list)):
-        return None
-    finished = (await _load_finished_waits(run))["children"]
-    if not all(str(job_id) in finished for job_id in ids):
-        return None
-    return [Child(int(job_id), **finished[str(job_id)]) for job_id in ids]
-
-
-async def _run_children(
-    run: JobRun, step: str, child: BaseDefinition[Any], payloads: list[Any], options: dict[str, Any]
-) -> list[Child]:
-    """Enqueues the child jobs, unless an earlier run has, and waits for them."""
-    queue = options.get("queue", child.queue)
-    if isinstance(run.writer, InMemoryWriter):
-        with child.serialize_children(payloads, options, in_middleware=False):  # validate options
-            return [_perform_child(child, payload, run.writer) for payload in payloads]
-    if step in (run.steps or {}):
-        status, text = await _await_children(run, step, "[]", child, queue)
-    elif not payloads:
-        return []
-    else:
-        with child.serialize_children(payloads, options) as jobs:
-            status, text = await _await_children(run, step, jobs, child, queue)
-    _raise_if_suspended(run, status)
-    return [Child(*row) for row in json.loads(text or "[]")]
-
-
-async def _await_children(
-    run: JobRun, step: str, jobs: str, child: BaseDefinition[Any], queue: str
-) -> tuple[str | None, ...]:
-    ((_, status, children),) = await run.request(Action.AWAIT, step, jobs, queue)
-    if status is None:
-        statement = next(ensure_queue(queue, **child.queue_options))
-        assert isinstance(statement, tuple)
-        sql = drivers.format_placeholders(statement[0], "$#")
-        await run.request(Action.QUERY, sql, *statement[1])
-        ((_, status, children),) = await run.request(Action.AWAIT, step, jobs, queue)
-    return status, children
-
-
-def _perform_child(child: BaseDefinition[Any], payload: Any, server: InMemoryWriter) -> Child:
+def _perform_child(
+    job_id: int, child: BaseDefinition[Any], payload: Any, server: InMemoryWriter
+) -> Child:
     """Runs a child job once for `perform`, even if the parent is inside an event loop."""
 
     async def finish(call: Any) -> Any:
@@ -143,6 +234,6 @@ def _perform_child(child: BaseDefinition[Any], payload: Any, server: InMemoryWri
         if inspect.isawaitable(value):
             with concurrent.futures.ThreadPoolExecutor(1) as thread:
                 value = thread.submit(asyncio.run, finish(value)).result()
-        return Child(0, "completed", as_stored(json.loads(to_jsonb(value, "result"))), None)
+        return Child(job_id, "completed", as_stored(json.loads(to_jsonb(value, "result"))), None)
     except Exception as error:
-        return Child(0, "dead", None, f"{type(error).__name__}: {error}")
+        return Child(job_id, "dead", None, f"{type(error).__name__}: {error}")

@@ -515,7 +515,7 @@ class Claimer(threading.Thread):
         on_tx_state = self._slots.on_tx_state
         for (
             job_id, token, name, payload, attempt, max_attempts, lease, deadline,
-            queue, group_key, headers, steps, priority, enqueued_at, flags,
+            queue, group_key, headers, steps, priority, enqueued_at, attempts_used, flags,
         ) in claimed:  # fmt: skip
             run = JobRun(
                 int(job_id),
@@ -527,6 +527,7 @@ class Claimer(threading.Thread):
                 max_attempts,
                 priority,
                 enqueued_at,
+                attempts_used,
             )
             run.lease_duration = lease / 1000
             run.lease_expires_at = claimed_at + run.lease_duration

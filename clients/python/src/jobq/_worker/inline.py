@@ -17,12 +17,12 @@ from .. import _text
 from .._db import dequeue, drivers
 from .._db.connection import Rows
 from .._job.actions import WAIT_ACTIONS, Action, build_statement
+from .._job.backoff import log_invalid_retry_delay
 from .._job.outcomes import COMPLETED, Complete, Fail, Outcome
 from .._job.run import JobRun
 from .._text import Interval
 from ..errors import Discard, sqlstate
 from . import django_orm, runner, updates
-from .backoff import log_invalid_retry_delay
 from .handler_registry import Definitions, HandlerRegistry
 from .job_result import drop_result, too_large
 
@@ -166,7 +166,7 @@ class _InlineRunner:
             (row,), _ = dequeue.parse_claim(text, 0)
             (
                 job_id, token, name, payload, attempt, max_attempts, _, _,
-                queue, group_key, headers, steps, priority, enqueued_at, flags,
+                queue, group_key, headers, steps, priority, enqueued_at, attempts_used, flags,
             ) = row  # fmt: skip
             run = JobRun(
                 int(job_id),
@@ -178,6 +178,7 @@ class _InlineRunner:
                 max_attempts,
                 priority,
                 enqueued_at,
+                attempts_used,
             )
             run.set_headers_and_steps(headers, steps)
             run.group_key, run.flags, run.writer = group_key, flags, self

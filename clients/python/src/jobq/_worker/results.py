@@ -22,11 +22,11 @@ from .. import _text
 from .._db.connection import Connection, ConnectionLost, Rows, Url
 from .._db.error_class import ErrorClass, classify_error
 from .._job.actions import WAIT_ACTIONS, Action
+from .._job.backoff import log_invalid_retry_delay
 from .._job.error_text import join_truncated
 from .._job.outcomes import Complete, Fail, Release
 from .._job.run import JobRun
 from ..errors import Discard, ServerError, sqlstate
-from .backoff import log_invalid_retry_delay
 from .job_result import drop_result, too_large
 from .operations import OUTCOME_ACTIONS, Operation, send_batch
 from .postponed import AUTO_LOCK_TIMEOUT, MIN_LOCK_TIMEOUT, PostponedOperations
@@ -47,7 +47,7 @@ PROGRESS_LOCK_TIMEOUT = 100  # milliseconds; the handler's transaction may hold 
 UNHANDLED_SPACING = 0.001  # seconds between retries of unhandled jobs, to avoid a busy loop
 
 _ACTION_BY_OUTCOME: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
-_STEP_ACTIONS = (Action.STEP, Action.CHECKPOINT)
+_STEP_ACTIONS = (Action.STEP, Action.CHECKPOINT, Action.SPAWN)
 # These actions don't have to wait behind their lease's postponed operations.
 _UNORDERED_ACTIONS = (Action.PROGRESS, Action.COOL_DOWN, Action.RESULT_FITS, Action.QUERY)
 

@@ -35,7 +35,7 @@ from ..limits import resident_bytes
 JOB_FIELDS = (
     *("id", "token", "name", "queue", "payload", "attempt", "max_attempts"),
     *("group_key", "steps", "timeout_ms", "has_predecessor", "priority", "enqueued_at"),
-    *("flags", "stuck_after"),
+    *("flags", "stuck_after", "attempts_used", "attempt_limit"),
     "deadline",  # all processes share the monotonic clock
 )
 
