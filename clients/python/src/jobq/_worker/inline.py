@@ -28,6 +28,13 @@ from .job_result import drop_result, too_large
 
 _Statement = tuple[str, list[str | None]]
 
+_HANDLER_ACTIONS = (
+    Action.STEP,
+    Action.CHECKPOINT,
+    Action.SPAWN,
+    Action.FINISHED_WAITS,
+    *WAIT_ACTIONS,
+)
 _JOB_PARAMS = "$1::bigint, $2::bigint"
 _CLAIM_SQL = (
     "SELECT jobq._dequeue_any($1::text[], 1, '1 hour', 'run_all',"
@@ -78,6 +85,9 @@ class _InlineRunner:
         self._loop = loop
         self._in_transaction = False
         self._is_django = hasattr(db, "needs_rollback")
+        # A thread that outlives its handler must not use the lease after the outcome has been sent,
+        # because the server's error would abort the test's transaction.
+        self._lease_lock = threading.Lock()
 
     # JobWriter methods
 
@@ -92,7 +102,10 @@ class _InlineRunner:
         if action in WAIT_ACTIONS:
             statements = self._take_updates(run)
         statements.append(build_statement(action, [(run.id, run.token, *values)]))
-        return self._execute(statements)
+        with self._lease_lock:
+            if action in _HANDLER_ACTIONS:
+                run.raise_if_over()
+            return self._execute(statements)
 
     def on_update_buffered(self, run: JobRun) -> None: ...
 
@@ -240,7 +253,8 @@ class _InlineRunner:
         if isinstance(outcome, Complete) and outcome.result is not None:
             outcome = self._check_size(run, outcome.result)
         assert run.outcome is not None
-        run.end(run.outcome)
+        with self._lease_lock:
+            run.end(run.outcome)
         job = str(run.id), run.token
         if unsent := self._take_updates(run):
             self._execute(unsent).result()
