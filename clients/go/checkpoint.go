@@ -23,7 +23,7 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 	if err != nil {
 		return err
 	}
-	return j.guard(j.saveCheckpoint(ctx, func(context.Context) error {
+	return j.guard(ctx, j.saveCheckpoint(ctx, func(context.Context) error {
 		tx := j.tx.Load()
 		if _, err := j.usedNames().failures.save(j, tx); err != nil {
 			return err

@@ -7,10 +7,11 @@ package jobq
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 const (
@@ -36,7 +37,8 @@ type StepFailed struct {
 	// The message of the step's error, shortened to 2,000 bytes.
 	Message string
 
-	original error // what the job's error will be if this leaves the handler
+	original error       // what the job's error will be if this leaves the handler
+	isSaved  atomic.Bool // the handler has gone on from it
 }
 
 // Error returns the message of the step's error.
@@ -53,6 +55,28 @@ func (e *StepFailed) As(target any) bool {
 
 // isFinalFailure reports whether err itself is a failure that a handler may act on.
 func isFinalFailure(err error) bool { return is[*StepFailed](err) || is[*ChildFailed](err) }
+
+// isCancelledByFailure reports whether a sibling's final failure has cancelled ctx, as it does with
+// errgroup.WithContext. Retrying the cancelled call is pointless, since that would happen again.
+func isCancelledByFailure(ctx context.Context) bool {
+	return ctx.Err() != nil && anyLeaf(context.Cause(ctx), isFinalFailure)
+}
+
+// isSavedFailure reports whether err itself is a failure that the handler has gone on from.
+func isSavedFailure(err error) bool {
+	flag := savedFlag(err)
+	return flag != nil && flag.Load()
+}
+
+func savedFlag(err error) *atomic.Bool {
+	switch failed := err.(type) {
+	case *StepFailed:
+		return &failed.isSaved
+	case *ChildFailed:
+		return &failed.isSaved
+	}
+	return nil
+}
 
 // failureMessage returns the message of a step's error, in a form that is stored without change.
 func failureMessage(err error) string {
@@ -111,16 +135,12 @@ func (f *finalFailures) add(failure finalFailure) error {
 	return failure.err
 }
 
-// checkRetry returns an error unless a step's name is new, or the step may be retried.
-func (f *finalFailures) checkRetry(job *Job, name string) error {
+// checkRetry returns a step's earlier failure, unless it has none or may be retried.
+func (f *finalFailures) checkRetry(name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err := f.handled[name]; err != nil {
-		if _, onHandlerGoroutine := inspectStack(); !onHandlerGoroutine {
-			return err // a parallel branch can go on between two tries, however close they are
-		}
-		return job.failFatally(fmt.Errorf("jobq: step name %q is used again after its final "+
-			"failure: to try again later, include the number of the try in the name", name))
+		return err
 	}
 	i := slices.IndexFunc(f.recent, func(r finalFailure) bool { return r.name == name })
 	if i >= 0 {
@@ -154,8 +174,8 @@ func (f finalFailure) save(job *Job, tx *jobTransaction) (err error) {
 		value, _ := json.Marshal(f.unsaved)
 		err = job.saveStep(tx, failurePrefix+f.name, value)
 	}
-	if failed, ok := f.err.(*ChildFailed); ok && err == nil {
-		failed.isSaved.Store(true)
+	if err == nil {
+		savedFlag(f.err).Store(true)
 	}
 	// If the step's own SQL error has aborted the transaction, report that error.
 	if sqlState(err) == inFailedTransaction {

@@ -116,6 +116,35 @@ func TestJoinedStepFailedIsFinalUnlessTheUndoingWasRefused(t *testing.T) {
 	equal(t, "the error has a hint", strings.Contains(got, `Step "mail" is retried`), true)
 }
 
+func TestJoinedErrorOfTheLastUndoStepIsRetried(t *testing.T) {
+	expectRun(t, slowRetries(t), "delayed 1 busy", func(ctx context.Context, job *jobq.Job) error {
+		err := stepWith(ctx, job, "pay", jobq.Discard("declined"))
+		return errors.Join(err, stepWith(ctx, job, "undo", errBusy))
+	})
+}
+
+// The goroutines are tied together as errgroup.WithContext would do it.
+func TestCallsThatAFinalFailureCancelsDoNotPreventUndoing(t *testing.T) {
+	expectRun(t, slowRetries(t), "completed 1", func(ctx context.Context, job *jobq.Job) error {
+		group, cancel := context.WithCancelCause(ctx)
+		started, done := make(chan bool), make(chan error)
+		go func() {
+			_, err := jobq.Step(group, job, "hotel", func(ctx context.Context) (any, error) {
+				close(started)
+				<-ctx.Done()
+				return nil, ctx.Err()
+			})
+			done <- err
+		}()
+		<-started
+		cancel(stepWith(group, job, "pay", jobq.Discard("declined")))
+		equal(t, "the sibling failed finally", errors.As(<-done, new(*jobq.StepFailed)), true)
+		_, err := job.Suspend(group, "approved", time.Hour, nil)
+		equal(t, "error from the wait", err, context.Canceled)
+		return stepWith(ctx, job, "undo", nil)
+	})
+}
+
 func TestStepFailedJoinedWithErrSuspendedCommits(t *testing.T) {
 	kind := slowRetries(t)
 	w := worker(t, jobq.Queues{t.Name(): 1}, jobq.UntilEmpty())

@@ -165,7 +165,7 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 	// Capture the transaction now. If the step function is still running when this transaction
 	// ends, its result must not be saved in a later transaction.
 	tx, failures := job.tx.Load(), &job.usedNames().failures
-	if err = failures.checkRetry(job, name); err != nil {
+	if err = failures.checkRetry(name); err != nil {
 		return result, err
 	}
 	if stored, ok := job.storedStep(name); ok {
@@ -185,8 +185,12 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 		return result, err
 	}
 	if result, err = callStep(ctx, do); err != nil {
+		if err := job.checkRethrow(ctx, err); err != nil {
+			return result, err
+		}
 		isFailure, mayRepeat := job.isStepFailure(ctx, err)
-		if !isFailure || !anyLeaf(err, is[*StepFailed]) && job.wouldRetry(ctx, err) {
+		isFinal := anyLeaf(err, is[*StepFailed]) || isCancelledByFailure(ctx)
+		if !isFailure || !isFinal && job.wouldRetry(ctx, err) {
 			return result, err
 		}
 		failed := &StepFailed{Step: localName, Message: failureMessage(err)}

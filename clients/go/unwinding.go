@@ -4,6 +4,7 @@ package jobq
 // joined them with others.
 
 import (
+	"context"
 	"errors"
 	"reflect"
 	"slices"
@@ -13,8 +14,8 @@ import (
 const (
 	maxRefusals = 3000 // a job cannot have more steps and waits than this
 	// A loop that sleeps between its calls would take a long time to get there.
-	maxSlowRefusals  = 10
-	slowRefusalsSpan = 5 * time.Second
+	maxLateRefusals  = 10
+	lateRefusalTime  = 5 * time.Second // after the first refusal
 	endlessLoopDelay = 10 * time.Millisecond
 )
 
@@ -61,13 +62,14 @@ func wraps(err, target error) bool {
 // refusalCounter detects a handler that ignores jobq's errors in an endless loop.
 type refusalCounter struct {
 	count        int
+	lateCount    int
 	refusedSince time.Time
 	isEndless    bool
 }
 
 // guard passes on the error from a step, wait or checkpoint. We cannot stop a goroutine that
 // ignores such errors forever, so we log it once and keep it from hogging the CPU and mu.
-func (j *Job) guard(err error) error {
+func (j *Job) guard(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -79,14 +81,17 @@ func (j *Job) guard(err error) error {
 	if j.refusals == nil {
 		j.refusals = &refusalCounter{}
 	}
-	c, limit := j.refusals, maxRefusals
+	c := j.refusals
+	// While other steps are running, a late error just means that a branch had a slow step.
+	isAlone := !slices.ContainsFunc(j.runningSteps,
+		func(step *stepScope) bool { return !j.scope(ctx).isInside(step) })
 	if isRefused && c.refusedSince.IsZero() {
 		c.refusedSince = time.Now()
-	} else if isRefused && time.Since(c.refusedSince) > slowRefusalsSpan {
-		limit = maxSlowRefusals
+	} else if isRefused && isAlone && time.Since(c.refusedSince) > lateRefusalTime {
+		c.lateCount++
 	}
 	c.count++
-	wasEndless, isEndless := c.isEndless, c.isEndless || c.count > limit
+	wasEndless, isEndless := c.isEndless, c.count > maxRefusals || c.lateCount > maxLateRefusals
 	c.isEndless = isEndless
 	j.mu.Unlock()
 	if isEndless && !wasEndless {

@@ -139,6 +139,11 @@ const actions = {
 		}),
 	finally: ([action, value], context) =>
 		act({ [action]: value }, context).finally(() => actions.step(['cleanup', null], context)),
+	undo: ([[action, value], undoing], context) =>
+		act({ [action]: value }, context).catch(async (error) => {
+			await actions.catch(undoing, context);
+			throw error;
+		}),
 	last_attempt: (label, { job }) =>
 		tell({ event: 'last_attempt', job: job.id, label, value: job.isLastAttempt }),
 	in_step: ([name, action, value], context) =>

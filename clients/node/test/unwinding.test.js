@@ -61,6 +61,22 @@ for (const [kind, state, loop] of [
 		runAlone(t, loop, { state }));
 }
 
+test('slow branches of a failed fan-out are not mistaken for an endless loop', (t) => {
+	const handler = `let open = 0;
+		process.on('exit', () => { process.exitCode = open; });
+		await Promise.allSettled(Array.from({ length: 30 }, async (_, i) => {
+			const delay = i === 0 ? 1 : i % 2 ? 50 : 5200;
+			open++;
+			try {
+				await job.step('a' + i, () => sleep(delay).then(() => i || i.b.c));
+				await job.step('b' + i, () => i);
+			} finally {
+				open--;
+			}
+		}));`;
+	return runAlone(t, handler, { state: 'delayed' });
+});
+
 test('a step with nested steps is not run again by a retry loop', async (t) => {
 	const job = defineJob('nested', { queue: await queue(t) });
 	const calls = [];
@@ -95,7 +111,10 @@ test('StepFailed hides its cause, and is recognized by another copy of the libra
 		const error = await charge.catch((thrown) => thrown);
 		assert.ok(error instanceof copy.StepFailed && error instanceof copy.Discard);
 		assert.ok(!(new Discard('other') instanceof copy.StepFailed));
-		assert.deepEqual([error.step, error.message, error.cause], ['charge', 'declined', undefined]);
+		assert.deepEqual(
+			[error.step, error.message, error.cause],
+			['charge', 'declined', undefined],
+		);
 		throw error;
 	});
 	await assert.rejects(job.perform(null), (error) => error === original);

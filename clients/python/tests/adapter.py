@@ -170,6 +170,12 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
             await act(value[0], value[1], job, db)
         finally:
             await act("step", ["cleanup", None], job, db)
+    elif kind == "undo":
+        try:
+            await act(*value[0], job, db)
+        except Exception:
+            await act("catch", value[1], job, db)
+            raise
     elif kind == "last_attempt":
         tell(event="last_attempt", job=str(job.id), label=value, value=job.is_last_attempt)
     elif kind == "in_step":

@@ -126,6 +126,22 @@ def test_task_group_reports_its_step_error(db, queue, jobs, in_step, gives_up):
     assert jobs.column("state") == ["dead" if gives_up else "delayed"]
 
 
+def test_step_that_a_final_failure_cancels_fails_finally_too(db, queue, jobs):
+    @jobq.job(queue=queue, backoff=lambda *_: "1 hour")
+    async def order(_, job):
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(job.step("hotel", hang))
+                group.create_task(job.step("charge", lambda: jobq.Discard("declined")))
+        except* jobq.StepFailed as failures:
+            failed = [error.step for error in failures.exceptions]
+        return await job.step("undo", lambda: failed)
+
+    order.enqueue(db, None)
+    run_all(db, [order], ignore_errors=True)
+    assert jobs.column("result") == [["charge", "hotel"]]
+
+
 def test_step_error_that_is_retrieved_late_fails_the_attempt(db, queue, jobs):
     @jobq.job(queue=queue, backoff=lambda *_: "1 hour")
     async def order(_, job):

@@ -206,6 +206,15 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		must(json.Unmarshal(list[0], &name))
 		err := act(ctx, job, tx, name, list[1], result)
 		return errors.Join(err, act(ctx, job, tx, "step", []byte(`["cleanup", null]`), result))
+	case "undo":
+		var first []json.RawMessage
+		must(json.Unmarshal(list[0], &first))
+		must(json.Unmarshal(first[0], &name))
+		err := act(ctx, job, tx, name, first[1], result)
+		if err != nil {
+			_ = act(ctx, job, tx, "catch", list[1], result)
+		}
+		return err
 	case "last_attempt":
 		tell(object{
 			"event": "last_attempt", "job": fmt.Sprint(job.ID), "label": text,

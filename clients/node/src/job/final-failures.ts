@@ -36,7 +36,7 @@ export function failureMessage(error: unknown): string {
 
 export class FinalFailures {
 	#recent = new Map<string, FinalFailure>(); // those that the handler has not gone on from
-	#handled = new Set<string>();
+	#handled = new Map<string, Error>(); // all others
 	#saving: Promise<void> = Promise.resolve();
 	#lifecycle;
 	#store;
@@ -52,14 +52,9 @@ export class FinalFailures {
 		return failure.error;
 	}
 
-	// Call this before a step starts. Throws unless its name is new, or it may be retried.
+	// Call this before a step starts. Throws its earlier failure, unless it may be retried.
 	checkRetry(name: string): void {
-		if (this.#handled.has(name)) {
-			this.#lifecycle.failFatally(
-				`step name "${name}" is used again after its final failure: to try again later, ` +
-					'include the number of the try in the name',
-			);
-		}
+		if (this.#handled.has(name)) throw this.#handled.get(name)!;
 		const failure = this.#recent.get(name);
 		if (failure?.mayRepeat === false) throw failure.error;
 		this.#recent.delete(name);
@@ -68,15 +63,15 @@ export class FinalFailures {
 	// Call this before the handler goes on with a new step, a wait or a checkpoint.
 	save(): Promise<void> {
 		for (const [name, failure] of this.#recent) {
-			this.#handled.add(name);
+			this.#handled.set(name, failure.error);
+			this.#lifecycle.markHandled(failure.error, failure.original);
 			this.#saving = this.#saving.then(() => this.#saveOne(name, failure));
 		}
 		this.#recent.clear();
 		return this.#saving;
 	}
 
-	async #saveOne(name: string, { error, original, unsaved }: FinalFailure): Promise<void> {
-		this.#lifecycle.markFinal(error, original);
+	async #saveOne(name: string, { original, unsaved }: FinalFailure): Promise<void> {
 		if (unsaved === null) return;
 		try {
 			await this.#store.saveStep(FAILURE_PREFIX + name, serializeResult(unsaved));

@@ -4,20 +4,22 @@ import { isFinalFailure, isRefusal } from './outcomes';
 
 const MAX_REFUSALS = 3000; // a job cannot have more steps and waits than this
 // A loop that sleeps between its calls would occupy its slot for a long time before it got there.
-const MAX_SLOW_REFUSALS = 10;
-const SLOW_REFUSALS_MS = 5000;
+const MAX_LATE_REFUSALS = 10;
+const LATE_REFUSAL_MS = 5000; // after the first refusal
 
 // Detects a handler that swallows jobq's errors in an endless loop.
 export class RefusalCounter {
 	#count = 0;
+	#lateCount = 0;
 	#refusedSince = Infinity;
 
-	// Counts an error that is about to be thrown, and returns whether to abandon the handler.
-	isEndless(error: unknown): boolean {
+	// Counts an error that is about to be thrown, and returns whether to abandon the handler. Unless
+	// the caller is alone, a late error just means that a parallel branch had a slow step.
+	isEndless(error: unknown, isAlone: boolean): boolean {
 		const now = performance.now();
 		if (isRefusal(error)) this.#refusedSince = Math.min(this.#refusedSince, now);
-		const isSlow = now - this.#refusedSince > SLOW_REFUSALS_MS;
-		return ++this.#count > (isSlow ? MAX_SLOW_REFUSALS : MAX_REFUSALS);
+		if (isAlone && now - this.#refusedSince > LATE_REFUSAL_MS) this.#lateCount++;
+		return ++this.#count > MAX_REFUSALS || this.#lateCount > MAX_LATE_REFUSALS;
 	}
 }
 

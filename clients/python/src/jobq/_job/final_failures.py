@@ -39,9 +39,13 @@ class FinalFailures:
         self._run = run
         self._store_step = store_step
         self._recent: dict[str, FinalFailure] = {}  # those that the handler has not gone on from
-        self._handled: set[str] = set()
+        self._handled: dict[str, Exception] = {}  # all others
         self._unsaved: dict[str, FinalFailure] = {}  # handled, but not yet stored
         self._lock = threading.Lock()
+
+    @property
+    def has_recent(self) -> bool:
+        return bool(self._recent)
 
     def add(self, name: str, failure: FinalFailure) -> None:
         """Records a failure that the handler is about to receive."""
@@ -49,13 +53,10 @@ class FinalFailures:
             self._recent[name] = failure
 
     def check_retry(self, name: str) -> None:
-        """Call this before a step starts. Raises unless its name is new, or it may be retried."""
+        """Call this before a step starts. Raises its earlier failure, unless it may be retried."""
         with self._lock:
             if name in self._handled:
-                self._run.fail_fatally(
-                    f'step name "{name}" is used again after its final failure: to try again'
-                    " later, include the number of the try in the name"
-                )
+                raise self._handled[name]
             if name in self._recent and not self._recent[name].may_repeat:
                 raise self._recent[name].error
             self._recent.pop(name, None)
@@ -68,8 +69,8 @@ class FinalFailures:
         """
         with self._lock:
             for name, failure in self._recent.items():
-                self._run.mark_final(failure.error, failure.original)
-                self._handled.add(name)
+                self._run.mark_handled(failure.error, failure.original)
+                self._handled[name] = failure.error
                 if failure.unsaved is not None:
                     self._unsaved[name] = failure
             self._recent.clear()

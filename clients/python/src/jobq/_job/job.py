@@ -356,8 +356,17 @@ class Job:
             raise
 
     def _raise_if_final(self, name: str, local_name: str, raised: BaseException) -> None:
-        error = self._run.step_failure(raised)
-        if error is not None and not would_retry(self._run, error):
+        run = self._run
+        run.check_rethrow(raised)
+        error = run.step_failure(raised)
+        if error is None or run.is_cancelled_with_worker:
+            return
+        # If a sibling's final failure has cancelled the step, as it does in a TaskGroup, retrying
+        # is pointless, since that would happen again.
+        has_failure = run.final_failures is not None and run.final_failures.has_recent
+        if (has_failure and isinstance(raised, asyncio.CancelledError)) or not would_retry(
+            run, error
+        ):
             message = failure_message(error)
             raise self._step_failed(name, StepFailed(local_name, message), error, message)
 

@@ -108,6 +108,7 @@ class Lifecycle(abc.ABC):
         "_is_waiting",
         "_listeners",
         "_original_errors",
+        "_handled_failures",
         "_refusals",
         "_running_steps",
         "_step_failed",
@@ -139,6 +140,7 @@ class Lifecycle(abc.ABC):
         self._running_steps: tuple[_Scope, ...] = ()  # includes checkpoints being saved
         self._failed_calls: tuple[_FailedCall, ...] = ()
         self._original_errors: dict[Exception, BaseException] | None = None  # see mark_final()
+        self._handled_failures: tuple[BaseException, ...] = ()  # see mark_handled()
         self._refusals: RefusalCounter | None = None
         self._step_failed = False  # a step has raised since the last wait
         self._is_waiting = False
@@ -224,7 +226,8 @@ class Lifecycle(abc.ABC):
             return self.fatal_error
         error, calls = self._unwrap(raised), self._failed_calls
         # A handler that was kept from going on, perhaps from undoing its work, must be retried.
-        if calls and self._handler_interrupted and not self._is_failed_call(error):
+        is_unfinished = self._handler_interrupted or error in self._handled_failures
+        if calls and is_unfinished and not self._is_failed_call(error):
             self.error_hint = calls[0].hint()
             return calls[0].error
         return self.original_error(error)
@@ -378,6 +381,19 @@ class Lifecycle(abc.ABC):
                 original = originals.get(original, original)
             originals[error] = original
 
+    def mark_handled(self, error: StepFailed | ChildFailed, original: BaseException) -> None:
+        """Records that the handler has gone on from a failure, which makes it final."""
+        self.mark_final(error, original)
+        with _lock:
+            self._handled_failures += (error,)
+
+    def check_rethrow(self, raised: BaseException) -> None:
+        """Fails the attempt if the current step re-raises a failure that it has not yet undone."""
+        scope = self._scope
+        assert scope is not None
+        if self._unwrap(raised) in self._handled_failures and self._encloses_failed_call(scope):
+            self._refuse()
+
     def original_error(self, error: BaseException) -> BaseException:
         """Undoes the replacement of an error by StepFailed, now that nothing can act on it."""
         originals = self._original_errors or {}
@@ -389,7 +405,7 @@ class Lifecycle(abc.ABC):
     def clear_errors(self) -> None:
         """Drops the errors, whose tracebacks hold the handler's locals in reference cycles."""
         self.fatal_error = self._original_errors = None
-        self._failed_calls = ()
+        self._failed_calls = self._handled_failures = ()
 
     def step_failure(self, raised: BaseException) -> BaseException | None:
         """Returns the current step's own failure, which is the only kind that can be final.
@@ -487,7 +503,8 @@ class Lifecycle(abc.ABC):
             if not (is_refusal or isinstance(error, StepFailed | ChildFailed)):
                 raise
             self._refusals = self._refusals or RefusalCounter()
-            if not self._refusals.is_endless(is_refusal):
+            is_alone = set(self._running_steps or ()) <= set(_enclosing_scopes(self._scope))
+            if not self._refusals.is_endless(is_refusal, is_alone):
                 raise
             if not (is_refusal or self.is_over) and self.fatal_error is None:
                 # Refusals get past `except Exception`, so the handler can still unwind normally.

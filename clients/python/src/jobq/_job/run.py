@@ -205,6 +205,7 @@ class JobRun(Lifecycle):
         "started_at",
         "steps",
         "task",
+        "worker_task",
         "task_error",
         "timeout_ms",
         "token",
@@ -266,6 +267,7 @@ class JobRun(Lifecycle):
         self.group_start_deadline = float("inf")
         self.started_at = 0.0  # 0 until the handler starts
         self.task: asyncio.Task[None] | None = None
+        self.worker_task: asyncio.Task[None] | None = None  # set for async handlers
         self.report: Outcome | None = None  # what to send to the server; None while running
         self.counts_toward_limit = False  # included in the max_jobs count
         self.outcome_rejected = False  # the server rejected the outcome or its result
@@ -316,6 +318,15 @@ class JobRun(Lifecycle):
     @property
     def has_finished_waits(self) -> bool:
         return self.flags & HAS_FINISHED_WAITS != 0
+
+    @property
+    def is_cancelled_with_worker(self) -> bool:
+        """Whether the application cancelled both the job's task and the worker's task.
+
+        `asyncio.run` does this on exit if the program hasn't awaited the worker.
+        """
+        tasks = self.task, self.worker_task
+        return self.abort_reason is None and all(task and task.cancelling() for task in tasks)
 
     @property
     def needs_report(self) -> bool:

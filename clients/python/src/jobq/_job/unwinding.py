@@ -39,13 +39,16 @@ class RefusalCounter:
         self._count = self._late_count = 0
         self._refused_since = math.inf
 
-    def is_endless(self, is_refusal: bool) -> bool:
-        """Counts a refusal or a final failure that is about to be raised."""
+    def is_endless(self, is_refusal: bool, is_alone: bool) -> bool:
+        """Counts a refusal or a final failure that is about to be raised.
+
+        Unless the caller is alone, a late one just means that a parallel branch had a slow step.
+        """
         now = time.monotonic()
         if is_refusal:
             self._refused_since = min(self._refused_since, now)
         self._count += 1
-        self._late_count += now - self._refused_since > LATE_REFUSAL_TIME
+        self._late_count += is_alone and now - self._refused_since > LATE_REFUSAL_TIME
         return self._count > MAX_REFUSALS or self._late_count > MAX_LATE_REFUSALS
 
 
