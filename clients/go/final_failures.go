@@ -7,7 +7,6 @@ package jobq
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"slices"
 	"sync"
@@ -55,12 +54,6 @@ func (e *StepFailed) As(target any) bool {
 
 // isFinalFailure reports whether err itself is a failure that a handler may act on.
 func isFinalFailure(err error) bool { return is[*StepFailed](err) || is[*ChildFailed](err) }
-
-// isCancelledByFailure reports whether a sibling's final failure has cancelled ctx, as it does with
-// errgroup.WithContext. Retrying the cancelled call is pointless, since that would happen again.
-func isCancelledByFailure(ctx context.Context) bool {
-	return ctx.Err() != nil && anyLeaf(context.Cause(ctx), isFinalFailure)
-}
 
 // isSavedFailure reports whether err itself is a failure that the handler has gone on from.
 func isSavedFailure(err error) bool {
@@ -133,6 +126,12 @@ func (f *finalFailures) add(failure finalFailure) error {
 	defer f.mu.Unlock()
 	f.recent = append(f.recent, failure)
 	return failure.err
+}
+
+func (f *finalFailures) hasRecent() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.recent) > 0
 }
 
 // checkRetry returns a step's earlier failure, unless it has none or may be retried.
