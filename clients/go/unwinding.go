@@ -15,7 +15,8 @@ const (
 	maxRefusals = 3000 // a job cannot have more steps and waits than this
 	// A loop that sleeps between its calls would take a long time to get there.
 	maxLateRefusals  = 10
-	lateRefusalTime  = 5 * time.Second // after the first refusal
+	lateRefusalTime  = 5 * time.Second        // after the first refusal
+	burstTime        = 100 * time.Millisecond // late refusals that are this close together count as one
 	endlessLoopDelay = 10 * time.Millisecond
 )
 
@@ -61,10 +62,10 @@ func wraps(err, target error) bool {
 
 // refusalCounter detects a handler that ignores jobq's errors in an endless loop.
 type refusalCounter struct {
-	count        int
-	lateCount    int
-	refusedSince time.Time
-	isEndless    bool
+	count     int
+	lateCount int
+	lateAfter time.Time
+	isEndless bool
 }
 
 // guard passes on the error from a step, wait or checkpoint. We cannot stop a goroutine that
@@ -85,10 +86,10 @@ func (j *Job) guard(ctx context.Context, err error) error {
 	// While other steps are running, a late error just means that a branch had a slow step.
 	isAlone := !slices.ContainsFunc(j.runningSteps,
 		func(step *stepScope) bool { return !j.scope(ctx).isInside(step) })
-	if isRefused && c.refusedSince.IsZero() {
-		c.refusedSince = time.Now()
-	} else if isRefused && isAlone && time.Since(c.refusedSince) > lateRefusalTime {
-		c.lateCount++
+	if now := time.Now(); isRefused && c.lateAfter.IsZero() {
+		c.lateAfter = now.Add(lateRefusalTime)
+	} else if isRefused && isAlone && now.After(c.lateAfter) {
+		c.lateCount, c.lateAfter = c.lateCount+1, now.Add(burstTime)
 	}
 	c.count++
 	wasEndless, isEndless := c.isEndless, c.count > maxRefusals || c.lateCount > maxLateRefusals

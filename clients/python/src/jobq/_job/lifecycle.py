@@ -103,12 +103,12 @@ def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
 class Lifecycle(abc.ABC):
     __slots__ = (
         "_failed_calls",
+        "_handled_failures",
         "_handler_interrupted",
         "_handler_thread",
         "_is_waiting",
         "_listeners",
         "_original_errors",
-        "_handled_failures",
         "_refusals",
         "_running_steps",
         "_step_failed",

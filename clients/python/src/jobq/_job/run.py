@@ -205,13 +205,13 @@ class JobRun(Lifecycle):
         "started_at",
         "steps",
         "task",
-        "worker_task",
         "task_error",
         "timeout_ms",
         "token",
         "tx_deadline",
         "updates",
         "waiting_since",
+        "worker_task",
         "writer",
     )
 

@@ -15,6 +15,7 @@ MAX_REFUSALS = 3000  # a job cannot have more steps and waits than this
 # A loop that sleeps between its calls would occupy its slot for a long time before it got there.
 MAX_LATE_REFUSALS = 10
 LATE_REFUSAL_TIME = 5.0  # seconds after the first refusal
+BURST_TIME = 0.1  # late refusals that are this close together count as one
 ENDLESS_LOOP_DELAY = 1.0  # seconds
 
 
@@ -37,7 +38,7 @@ class RefusalCounter:
 
     def __init__(self) -> None:
         self._count = self._late_count = 0
-        self._refused_since = math.inf
+        self._late_after = math.inf
 
     def is_endless(self, is_refusal: bool, is_alone: bool) -> bool:
         """Counts a refusal or a final failure that is about to be raised.
@@ -46,9 +47,10 @@ class RefusalCounter:
         """
         now = time.monotonic()
         if is_refusal:
-            self._refused_since = min(self._refused_since, now)
+            self._late_after = min(self._late_after, now + LATE_REFUSAL_TIME)
         self._count += 1
-        self._late_count += is_alone and now - self._refused_since > LATE_REFUSAL_TIME
+        if is_alone and now > self._late_after:
+            self._late_count, self._late_after = self._late_count + 1, now + BURST_TIME
         return self._count > MAX_REFUSALS or self._late_count > MAX_LATE_REFUSALS
 
 
