@@ -221,7 +221,7 @@ class Batch:
         return collections.Counter(e["name"] for each in self.adapters for e in events(each, kind))
 
     def is_predictable(self, program):
-        """Otherwise, a final failure may be lost before it is saved, so that its step runs again."""
+        """Otherwise, a final failure may be lost before it is saved, and its step runs again."""
         is_undisturbed = self.setup.run == "fail" and self.setup.handler != "tx"
         return is_undisturbed and not contains(program, "parallel")
 

@@ -189,8 +189,8 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 			return result, err
 		}
 		isFailure, mayRepeat := job.isStepFailure(ctx, err)
-		// If a sibling's final failure has cancelled the step, as it does with errgroup.WithContext,
-		// retrying is pointless, since that would happen again.
+		// If a sibling's final failure has cancelled the step, as it does with
+		// errgroup.WithContext, retrying is pointless, since that would happen again.
 		isFinal := anyLeaf(err, is[*StepFailed]) ||
 			ctx.Err() == context.Canceled && failures.hasRecent()
 		if !isFailure || !isFinal && job.wouldRetry(ctx, err) {

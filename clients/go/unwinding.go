@@ -16,7 +16,7 @@ const (
 	// A loop that sleeps between its calls would take a long time to get there.
 	maxLateRefusals  = 10
 	lateRefusalTime  = 5 * time.Second        // after the first refusal
-	burstTime        = 100 * time.Millisecond // late refusals that are this close together count as one
+	burstTime        = 100 * time.Millisecond // refusals this close together count as one
 	endlessLoopDelay = 10 * time.Millisecond
 )
 

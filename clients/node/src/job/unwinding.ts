@@ -14,8 +14,8 @@ export class RefusalCounter {
 	#lateCount = 0;
 	#lateAfter = Infinity;
 
-	// Counts an error that is about to be thrown, and returns whether to abandon the handler. Unless
-	// the caller is alone, a late error just means that a parallel branch had a slow step.
+	// Counts an error that is about to be thrown, and returns whether to abandon the handler.
+	// Unless the caller is alone, a late error just means that a parallel branch had a slow step.
 	isEndless(error: unknown, isAlone: boolean): boolean {
 		const now = performance.now();
 		if (isRefusal(error)) this.#lateAfter = Math.min(this.#lateAfter, now + LATE_REFUSAL_MS);
