@@ -8,7 +8,7 @@ const { once } = require('events');
 const fs = require('fs');
 const os = require('os');
 const path = require('path');
-const { Pool } = require('pg');
+const { Client, Pool } = require('pg');
 const { defineJob, Worker, enqueued, getJob, runAll, Snooze } = require('..');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
@@ -268,4 +268,31 @@ test('a transactional handler can run a child job whose queue does not exist yet
 	await runAll(url, [parent, double]);
 	assert.equal((await getJob(db, id)).result, 42);
 	await verify();
+});
+
+test("a step that outlives its handler does not abort runAll()'s transaction", async (t) => {
+	const job = defineJob('late', { queue: await queue(t) });
+	const client = new Client(url);
+	await client.connect();
+	t.after(() => client.end());
+	let finishStep;
+	new Worker(url, { queues: {} }).handle(job, async (_, me) => {
+		await new Promise((started) => {
+			const work = () =>
+				new Promise((resolve) => {
+					finishStep = resolve;
+					started();
+				});
+			me.step('late', work).catch(() => {});
+		});
+	});
+	const query = (text, values) => {
+		if (text.includes('jobq.complete(')) finishStep();
+		return client.query(text, values);
+	};
+	await client.query('BEGIN');
+	const id = await job.enqueue(client, 1);
+	await runAll({ query }, [job]);
+	assert.equal((await getJob(client, id)).state, 'completed');
+	await client.query('ROLLBACK');
 });

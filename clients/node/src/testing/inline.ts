@@ -10,7 +10,7 @@ import { intervalParam } from '../db/values';
 import { errorText, joinTruncated } from '../job/error-text';
 import type { InternalDefinition } from '../job/handlers';
 import { runJobMiddleware } from '../job/middleware';
-import { Snooze, Discard, RetryIn, validateOutcome } from '../job/outcomes';
+import { Snooze, Discard, LeaseEnded, RetryIn, validateOutcome } from '../job/outcomes';
 import { inBaseContext } from '../worker/async-context';
 import { planRetry, logInvalidRetryDelay } from '../worker/backoff';
 import { JobRun } from '../worker/claimed-job';
@@ -44,6 +44,7 @@ const SET_CLOCK_SQL = `SELECT jobq.test_clock(
 class InlineRunner implements JobWriter {
 	errors: unknown[] = [];
 	#db;
+	#running: JobRun | null = null; // the run whose handler or middleware has not finished
 	#log = new WorkerLog();
 	#definitions = new HandlerRegistry<InternalDefinition>();
 
@@ -53,8 +54,16 @@ class InlineRunner implements JobWriter {
 	}
 
 	async call(operation: Operation): Promise<OperationResponse> {
-		operation.run.throwIfOver();
-		await this.#writeUpdates(operation.run);
+		const { run } = operation;
+		run.throwIfOver();
+		await this.#writeUpdates(run);
+		// A branch that outlives its handler must not use the lease after the outcome has been
+		// sent, because the server's error would abort the test's transaction.
+		if (run !== this.#running) throw new LeaseEnded(run.outcome ?? 'failed');
+		return this.#execute(operation);
+	}
+
+	async #execute(operation: Operation): Promise<OperationResponse> {
 		return (await queryRows<OperationResponse>(this.#db, ...buildStatement([operation])))[0];
 	}
 
@@ -64,7 +73,7 @@ class InlineRunner implements JobWriter {
 	}
 
 	async #writeUpdates(run: JobRun): Promise<void> {
-		for (const update of takeLog(run)) await this.call(update);
+		for (const update of takeLog(run)) await this.#execute(update);
 	}
 
 	onUpdateBuffered() {}
@@ -109,10 +118,13 @@ class InlineRunner implements JobWriter {
 		const rollBack = () => this.queryValue('ROLLBACK TO jobq_job').then(release);
 		await this.queryValue('SAVEPOINT jobq_job');
 		let result;
+		this.#running = run;
 		try {
 			const value = await inBaseContext(() => runJobMiddleware(aroundJob, run, job, work));
+			this.#running = null;
 			result = run.isOver ? null : encodeResult(run, value, this.#log);
 		} catch (error) {
+			this.#running = null;
 			await (handler.tx && !run.isOver ? rollBack() : release().catch(rollBack));
 			if (!run.isOver)
 				await this.#recordError(run, run.fatalError ?? validateOutcome(run, error));
@@ -141,7 +153,7 @@ class InlineRunner implements JobWriter {
 	async #recordError(run: JobRun, error: unknown): Promise<void> {
 		if (error instanceof Snooze) {
 			const coolDown = coolDownOperation(run, error);
-			if (coolDown) await this.call(coolDown);
+			if (coolDown) await this.#execute(coolDown);
 			const reason = error.reason ? joinTruncated([error.reason]) : null;
 			await this.#finish(run, RELEASE_SQL, [error.delay, reason]);
 		} else {
