@@ -33,6 +33,7 @@
 #include "shmem/executor_slots.h"
 #include "shmem/group_joins.h"
 #include "shmem/hanging_commits.h"
+#include "shmem/stalled_commits.h"
 #include "shmem/test_clock.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/async_commit.h"
@@ -75,6 +76,7 @@ after_commit(void)
 	group_joins_unpublish();
 	installation_at_xact_end(true);
 	async_commit_at_xact_end(true);
+	stalled_commits_unregister();
 	rate_at_commit();
 	dependency_at_commit();
 	xact_at_commit(); /* publish jobs before the events that refer to them */
@@ -90,6 +92,7 @@ after_abort(void)
 	id_clear_inflight();
 	installation_at_xact_end(false);
 	async_commit_at_xact_end(false);
+	stalled_commits_unregister();
 	rate_at_abort(InvalidSubTransactionId);
 	xact_at_abort();
 	event_at_xact_end(false);
@@ -133,6 +136,8 @@ handle_xact_event(XactEvent event)
 			async_commit_precommit();
 			event_precommit();
 			installation_precommit();
+			if (TransactionIdIsValid(GetTopTransactionIdIfAny()))
+				stalled_commits_register(xact_get_db_slot());
 			break;
 		case XACT_EVENT_PRE_PREPARE:
 			xact_check_prepare();

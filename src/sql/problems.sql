@@ -127,7 +127,8 @@ FROM jobq.queues q
 		OR pg_has_role('pg_monitor', 'USAGE')) u (watches)
 	LEFT JOIN LATERAL (SELECT p.kind
 		FROM problem p
-		WHERE u.watches AND (p.queue = q.queue OR p.kind IN ('disabled', 'not_adopted', 'standby'))
+		WHERE u.watches AND (p.queue = q.queue
+			OR p.kind IN ('disabled', 'not_adopted', 'stalled_commit', 'standby'))
 		ORDER BY p.ordinality
 		LIMIT 1) p ON true
 	LEFT JOIN (SELECT w.queue, count(*) AS workers
