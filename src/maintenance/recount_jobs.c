@@ -25,6 +25,7 @@
 #include "utils/array.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/timestamp.h"
 
 #include "base/clock.h"
 #include "base/counters.h"
@@ -39,14 +40,6 @@
 
 #define MIN_BACKOFF_USECS USECS_PER_SEC
 #define MAX_BACKOFF_USECS (60 * USECS_PER_SEC)
-
-/* Which queues to recount. */
-typedef enum RecountScope
-{
-	RECOUNT_INEXACT,
-	RECOUNT_WITH_HANDLERS, /* those that have in-database handlers */
-	RECOUNT_ALL
-} RecountScope;
 
 /* Recount results for one queue. gauges[] is indexed by JobqCounter. */
 typedef struct QueueRecount
@@ -102,17 +95,21 @@ next_due_time(TaskContext *task)
 	return needed ? DT_NOBEGIN : DT_NOEND;
 }
 
-/* Schedule a retry, with a delay proportional to how long we have been waiting. */
+/*
+ * Schedule a retry, with a delay proportional to the time since the latest PREPARE TRANSACTION. The
+ * next one cuts that delay short, but we never spend more than a tenth of our time counting.
+ */
 static void
-schedule_recount_retry(TaskContext *task)
+schedule_recount_retry(TaskContext *task, int64 elapsed_usecs)
 {
 	TimestampTz now = clock_now();
 
-	if (TIMESTAMP_IS_NOEND(waiting_since) || waiting_since > now)
+	if (TIMESTAMP_IS_NOBEGIN(task->requested_run_at) || waiting_since > now)
 		waiting_since = now;
-	task->min_delay_usecs =
-		Min(Max(MIN_BACKOFF_USECS, (now - waiting_since) / 10), MAX_BACKOFF_USECS);
-	shmem_request_task(task->db, TASK_RECOUNT_JOBS, task->requested_run_at);
+	task->min_delay_usecs = Min(Max(MIN_BACKOFF_USECS, 10 * elapsed_usecs), MAX_BACKOFF_USECS);
+	if (!TIMESTAMP_IS_NOEND(task->requested_run_at))
+		shmem_request_task(task->db, TASK_RECOUNT_JOBS,
+						   now + Min((now - waiting_since) / 10, MAX_BACKOFF_USECS));
 }
 
 /*
@@ -179,17 +176,12 @@ publish_snapshot(DbSlot *db)
 	return fits ? RegisterSnapshot(snapshot) : NULL;
 }
 
-static bool
-slot_is_in_scope(QueueSlot *slot, RecountScope scope)
-{
-	if (scope == RECOUNT_WITH_HANDLERS)
-		return pg_atomic_read_u32(&slot->max_executors) > 0;
-	return scope == RECOUNT_ALL || !slot->counts_exact;
-}
-
-/* Build an array of the queues to recount in task->run_context, and return its length. */
+/*
+ * Build an array of the queues to recount in task->run_context, and return its length. Queues whose
+ * counters are already exact are included only if "all" is true.
+ */
 static int
-collect_queues_to_count(TaskContext *task, RecountScope scope, QueueRecount **counts)
+collect_queues_to_count(TaskContext *task, bool all, QueueRecount **counts)
 {
 	int n = 0;
 
@@ -199,7 +191,7 @@ collect_queues_to_count(TaskContext *task, RecountScope scope, QueueRecount **co
 		QueueSlot *slot = &jobq_queues[i];
 		QueueInfo *queue;
 
-		if (!task_owns_queue_slot(task, slot) || !slot_is_in_scope(slot, scope))
+		if (!task_owns_queue_slot(task, slot) || (slot->counts_exact && !all))
 			continue;
 		memset(&(*counts)[n], 0, sizeof(QueueRecount));
 		(*counts)[n].slot = slot;
@@ -354,14 +346,14 @@ recount_jobs_undo(TaskContext *task)
 }
 
 /*
- * Recount the queues in the given scope. Returns false if too many transactions are in progress, in
- * which case the caller must retry.
+ * Recount the queues with inexact counters, or every queue if "all" is true. Returns false if too
+ * many transactions are in progress, in which case the caller must retry.
  */
 static bool
-recount_queues(TaskContext *task, RecountScope scope)
+recount_queues(TaskContext *task, bool all)
 {
 	QueueRecount *counts;
-	int n = collect_queues_to_count(task, scope, &counts);
+	int n = collect_queues_to_count(task, all, &counts);
 	Snapshot snapshot;
 
 	if (n == 0)
@@ -376,31 +368,29 @@ recount_queues(TaskContext *task, RecountScope scope)
 }
 
 /*
- * Recount queues as needed. After a PREPARE TRANSACTION, we keep retrying until no prepared
- * transaction involving jobq remains, and then recount every queue. Each retry also triggers the
- * other tasks, since one prepared transaction may have committed while another is still open. For
- * the same reason, it recounts the queues with handlers: executors skip a queue whose counters show
- * no ready jobs.
+ * Recount queues as needed. After a PREPARE TRANSACTION, we recount every queue and trigger the
+ * other tasks, over and over until no prepared transaction involving jobq remains. We can't wait
+ * for that moment, because one of them may commit while another stays open, and limits and executors
+ * rely on the counters.
  */
 static void
 recount_jobs_run(TaskContext *task)
 {
 	/* An explicit request means that rows may have changed behind our back, e.g., through 2PC. */
 	bool prepared = !TIMESTAMP_IS_NOEND(task->requested_run_at);
-	bool done = false;
+	TimestampTz started_at = GetCurrentTimestamp();
+	bool done;
 
 	if (!task_begin_xact(task))
 		return;
 	sync_queue_slots(task);
-	if (prepared && has_open_prepared_xact())
-		(void) recount_queues(task, RECOUNT_WITH_HANDLERS);
-	else
-		done = recount_queues(task, prepared ? RECOUNT_ALL : RECOUNT_INEXACT);
+	done = !(prepared && has_open_prepared_xact()); /* must precede the recount's snapshot */
+	done &= recount_queues(task, prepared);
 	task_commit_xact(task);
 	if (done)
 		waiting_since = DT_NOEND;
 	else
-		schedule_recount_retry(task);
+		schedule_recount_retry(task, GetCurrentTimestamp() - started_at);
 	/* COMMIT PREPARED doesn't notify us of new tickets, finished jobs or handler changes. */
 	if (prepared)
 	{
