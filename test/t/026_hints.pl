@@ -231,6 +231,8 @@ my $take = sub { "SELECT count(*) FROM jobq.dequeue('$_[0]', 10)" };
 sql(q{SELECT jobq.enqueue_many(q, '[1, 2, 3, 4]') FROM unnest('{many1,many7,many8}'::text[]) q});
 sql(q{SELECT jobq.alter_queue('many7', rate_limit => 1)});
 is((sqlstate_of($node, $take->('many7')))[0], '53400', 'a rate-limited queue requires a slot');
+is(sql(q{BEGIN; SELECT queue FROM jobq.dequeue_any('{many7,many1}'); ROLLBACK}),
+	'many1', 'a claim on several queues skips it');
 sql(q{SELECT jobq.alter_queue('many1', concurrency => 2, limit_name => 'api')});
 is($locker->query('BEGIN; ' . $take->('many1')),
 	'2', 'a queue with a slot can claim up to its shared limit');

@@ -239,18 +239,25 @@ reserve_within_concurrency(QueueInfo *queue, int nrequested)
 	return reservation;
 }
 
+/* Does the queue have a rate limit, but no shared memory slot to track it in? */
+bool
+limit_lacks_slot(const QueueInfo *queue)
+{
+	return unlikely(queue->slot == NULL) && (queue->rates[RATE_PER_QUEUE].usecs_per_unit > 0 ||
+											 queue->rates[RATE_SHARED].usecs_per_unit > 0);
+}
+
 /*
  * Reserve capacity for up to nrequested jobs, as the queue's concurrency limit allows. The
  * reservation lasts until end of transaction, unless reduced by limit_shrink_reservation(). Does
  * not wait for other transactions.
  *
- * Raises 53400 if the queue has a rate limit but no shared memory slot to track it in.
+ * Raises 53400 if limit_lacks_slot().
  */
 LimitReservation
 limit_reserve(QueueInfo *queue, int nrequested)
 {
-	if (unlikely(queue->slot == NULL) && (queue->rates[RATE_PER_QUEUE].usecs_per_unit > 0 ||
-										  queue->rates[RATE_SHARED].usecs_per_unit > 0))
+	if (limit_lacks_slot(queue))
 		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 						errmsg("cannot enforce the rate limit for queue \"%s\" because "
 							   "jobq.max_queues is too low",

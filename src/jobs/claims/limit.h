@@ -26,6 +26,7 @@ typedef struct LimitReservation
 	bool in_shmem;
 } LimitReservation;
 
+extern bool limit_lacks_slot(const QueueInfo *queue);
 extern LimitReservation limit_reserve(QueueInfo *queue, int nrequested);
 extern void limit_shrink_reservation(QueueInfo *queue, LimitReservation *reservation, int njobs);
 extern bool limit_has_capacity(QueueInfo *queue);
