@@ -88,6 +88,26 @@ SELECT count(*) FROM jobq.dequeue('later', wait => '20 s');
 SELECT of_queue('later', 'wait_seconds_count') AS waits, of_queue('later', 'wait_seconds_sum') < 24 AS not_the_delay;
 SELECT jobq.test_clock('0') \g /dev/null
 
+-- A job that is released without starting is not counted again, unlike one that is snoozed.
+SELECT jobq.create_queue('returned');
+SELECT count(jobq.enqueue('returned', group_key => g)) FROM unnest('{NULL,g,g}'::text[]) g;
+CREATE FUNCTION waits_after_release(delay interval, no_handler boolean = false) RETURNS bigint
+LANGUAGE sql AS $$
+	SELECT jobq.release_many(array_agg(job_id), array_agg(token), delay, no_handler => no_handler)
+		FROM jobq.dequeue('returned', 3, group_batch => 2);
+	SELECT count(*) FROM jobq.run_now(ARRAY(SELECT job_id FROM jobq.jobs WHERE queue = 'returned'));
+	SELECT of_queue('returned', 'wait_seconds_count')
+$$;
+SELECT waits_after_release('0') AS before_the_first_commit;
+SELECT waits_after_release('0', no_handler => true);
+SELECT waits_after_release('1 hour');
+SELECT waits_after_release('0') AS before_the_snoozed_jobs_are_counted;
+SELECT waits_after_release('0');
+
+-- The rows of problems() are counted by queue, kind and severity.
+SELECT queue, kind, severity, value FROM jobq.metric_values() WHERE name = 'jobq_open_problems'
+	ORDER BY 1, 2;
+
 -- metrics() is well formed and agrees with metric_values().
 CALL becomes_true($$SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'$$);
 SELECT name, label, t.value, r.value
@@ -96,7 +116,8 @@ SELECT name, label, t.value, r.value
 				concat('queue="' || replace(replace(queue, '\', '\\'), '"', '\"') || '"',
 					',le="'
 						|| CASE le WHEN 'Infinity' THEN '+Inf' ELSE round(le::numeric, 3)::text END
-						|| '"') AS label
+						|| '"',
+					',kind="' || kind || '",severity="' || severity || '"') AS label
 			FROM jobq.metric_values()) r USING (name, label)
 	WHERE t.value IS NULL OR r.value IS NULL OR t.value <> r.value::numeric AND name !~ '_age(_|$)';
 SELECT count(*) FROM jobq.metric_values() WHERE queue IS NULL;

@@ -137,6 +137,45 @@ SELECT name,
 	ORDER BY name;
 SELECT jobq.drop_queue('typos', force => true);
 
+-- A job that cannot get its transaction has a kind of its own, which shows the error.
+SELECT jobq.create_queue('tenants');
+SELECT jobq.enqueue('tenants', name => 'bill') AS id \gset
+SELECT job_id, token FROM jobq.dequeue('tenants', worker => 'w') \gset
+SELECT jobq.release(:job_id, :token, no_handler => true, no_transaction => true);
+SELECT jobq.release(:job_id, :token, '1 hour', E'no such tenant\nat begin()', no_transaction => true);
+SELECT * FROM trouble() WHERE queue = 'tenants';
+UPDATE jobq_internal.job SET created = created - interval '10 min' WHERE id = :id;
+SELECT kind, severity, key, jobs, job_id = :id AS has_job, error FROM jobq.problems(queue => 'tenants');
+SELECT message FROM jobq.explain_job(:id) WHERE kind = 'returned';
+SELECT attempt FROM jobq.job(:id);
+SELECT jobq.drop_queue('tenants', force => true);
+
+-- A FIFO group that waits for a failing job becomes critical after ten minutes. The time that its
+-- jobs had waited before the failure doesn't count, and neither do groups with nothing behind the
+-- job, or whose job was only snoozed.
+SELECT jobq.create_queue('held');
+SELECT count(jobq.enqueue('held', group_key => g))
+	FROM unnest('{busy,busy,busy,alone,snoozed,snoozed}'::text[]) g;
+UPDATE jobq_internal.job SET created = created - interval '1 day' WHERE group_key = 'busy';
+SELECT count(jobq.fail(job_id, token, 'TypeError', CASE group_key WHEN 'snoozed' THEN '0' ELSE interval '9 h' END))
+	FROM jobq.dequeue('held', 3);
+SELECT jobq.release(job_id, token, '9 hours') FROM jobq.dequeue('held');
+CREATE VIEW held AS SELECT kind, severity, key, waiting, error FROM jobq.problems(queue => 'held');
+TABLE held;
+UPDATE jobq_internal.failure SET at = at - interval '9 min';
+TABLE held;
+UPDATE jobq_internal.failure SET at = at - interval '1 min';
+UPDATE jobq_internal.job SET created = created - interval '1 day' WHERE group_key IS NOT NULL;
+TABLE held;
+SELECT condition FROM jobq.status WHERE queue = 'held';
+SELECT jobq.pause_group('held', 'busy');
+SELECT kind FROM held;
+SELECT jobq.resume_group('held', 'busy');
+SELECT fix('group_retrying');
+SELECT kind FROM held WHERE kind = 'group_retrying';
+DROP VIEW held;
+SELECT jobq.drop_queue('held', force => true);
+
 -- A queue with waiting jobs and no recent dequeue is reported as having no worker.
 SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) IS NOT NULL AS done
 	FROM jobq.dequeue('orders', 9, group_batch => 9);

@@ -212,7 +212,28 @@ jobq_queue:
         description: "Pages read by dequeue scans, from cache or disk."
     - wait_seconds:
         usage: "HISTOGRAM"
-        description: "Time from a job becoming available to its first start."
+        description: "Time from a job becoming available to its first start, or to its start after a
+          snooze or a wait."
     - run_seconds:
         usage: "HISTOGRAM"
         description: "Duration of each completed job's final attempt."
+jobq_open:
+  query: |
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    SELECT coalesce(queue, '') AS queue, kind, severity, count(*) AS problems
+    FROM jobq.problems()
+    GROUP BY 1, 2, 3
+  metrics:
+    - queue:
+        usage: "LABEL"
+        description: "Name of the queue."
+    - kind:
+        usage: "LABEL"
+        description: "Kind of problem."
+    - severity:
+        usage: "LABEL"
+        description: "critical, warning or notice."
+    - problems:
+        usage: "GAUGE"
+        description: "Rows of problems(), by queue, kind and severity. The queue is empty if a
+          problem has none."

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Regenerate doc/reference/sql and test/catalog.txt from this checkout's extension. See api.py.
+# Regenerate doc/reference/sql, the table of alerts and test/catalog.txt. See api.py.
 set -eu
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh

@@ -69,7 +69,7 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 		}
 		attempt.number--;
 		attempt.uncounted = true;
-		if (job_is_outgoing(tables->job, lease, i, job))
+		if (job_is_outgoing(tables->job, lease, i, job, false))
 			(void) transition_finish(tables, queue, job, OUTCOME_CANCELLED, &attempt);
 		else
 			transition_requeue(tables, queue, job, attempt.number, tables->now);

@@ -43,25 +43,36 @@
 #include "transaction/xact.h"
 
 /*
+ * Does the request return jobs that never started? We assume that a release without a delay does,
+ * because that is how workers give back prefetched jobs.
+ */
+static bool
+is_unstarted(const FinishRequest *request)
+{
+	return request->action == FINISH_RELEASE && request->suspend_until == 0 &&
+		   (request->delay_usecs == 0 || request->lacks != LACKS_NOTHING);
+}
+
+/*
  * Reset the crash count of a job that is being suspended, or released with a delay. An immediate
  * release doesn't reset it, because workers also release jobs that they never started.
  */
 static void
 maybe_reset_crash_count(const FinishRequest *request, JobTables *tables, TupleTableSlot *job)
 {
-	if (request->suspend_until != 0 || request->delay_usecs != 0 || request->no_handler)
+	if (request->suspend_until != 0 || request->delay_usecs != 0 || request->lacks != LACKS_NOTHING)
 		store_job_set_crashes(tables->job, job, 0, 0);
 }
 
 /*
- * Return the extra delay for a job whose worker has no handler for it.
+ * Return the extra delay for a job whose worker lacks a handler or a transaction for it.
  *
- * The delay starts short, since an upgraded worker may be available. It grows with the job's age,
+ * The delay starts short, since another worker may do better. It grows with the job's age,
  * so that a job with a misspelled name doesn't keep bouncing rapidly. Jitter keeps the job from
  * landing on the same worker every time.
  */
 static int64
-no_handler_delay(TupleTableSlot *job, TimestampTz now)
+cannot_run_delay(TupleTableSlot *job, TimestampTz now)
 {
 	int64 age = now - DatumGetTimestampTz(slot_value(job, Anum_job_created));
 	int64 min_delay = Min(Max(age / 100, USECS_PER_SEC / 4), 10 * USECS_PER_SEC);
@@ -69,12 +80,14 @@ no_handler_delay(TupleTableSlot *job, TimestampTz now)
 	return (int64) pg_prng_uint64_range(&pg_global_prng_state, min_delay, 2 * min_delay);
 }
 
-/* Return the default reason for a job that was released with no_handler => true. */
+/* Return the default reason for a job that its worker cannot run. */
 static text *
-no_handler_reason(TupleTableSlot *job)
+cannot_run_reason(TupleTableSlot *job, WorkerLacks lacks)
 {
 	text *name = slot_text(job, Anum_job_name);
 
+	if (lacks == LACKS_TRANSACTION)
+		return cstring_to_text("could not begin its transaction");
 	return cstring_to_text(name
 							   ? psprintf("no handler for jobs named \"%s\"", text_to_cstring(name))
 							   : "no handler for jobs without a name");
@@ -87,12 +100,13 @@ release_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, T
 {
 	TimestampTz visible_at = timestamp_add(tables->now, request->delay_usecs);
 
-	if (request->no_handler)
-		visible_at = timestamp_add(visible_at, no_handler_delay(job, tables->now));
-	if (request->reason || request->no_handler)
+	if (request->lacks != LACKS_NOTHING)
+		visible_at = timestamp_add(visible_at, cannot_run_delay(job, tables->now));
+	if (request->reason || request->lacks != LACKS_NOTHING)
 		transition_set_release_reason(tables, job, attempt,
-									  request->reason ? request->reason : no_handler_reason(job),
-									  request->no_handler, visible_at);
+									  request->reason ? request->reason
+													  : cannot_run_reason(job, request->lacks),
+									  request->lacks, visible_at);
 	if (release)
 		group_lease_requeue_job(release, position, job, attempt->number - 1, visible_at, false);
 	else
@@ -212,7 +226,7 @@ finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, Tup
 		return ITEM_LOST;
 	if (request->action == FINISH_COMPLETE)
 		status = complete_job(request, tables, queue, job, item, &attempt);
-	else if (job_is_outgoing(tables->job, lease, item->position, job))
+	else if (job_is_outgoing(tables->job, lease, item->position, job, is_unstarted(request)))
 		status = cancel_job(tables, queue, job, item, &attempt);
 	else if (request->action == FINISH_RELEASE)
 	{
@@ -243,7 +257,8 @@ finish_group_job(const FinishRequest *request, GroupReleaseState *release, Tuple
 
 	if (request->action == FINISH_COMPLETE)
 		return complete_job(request, release->tables, release->queue, job, item, &attempt);
-	if (job_is_outgoing(release->tables->job, release->lease, item->position, job))
+	if (job_is_outgoing(release->tables->job, release->lease, item->position, job,
+						is_unstarted(request)))
 		return cancel_job(release->tables, release->queue, job, item, &attempt);
 	if (request->action == FINISH_RELEASE)
 	{

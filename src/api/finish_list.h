@@ -19,7 +19,7 @@ typedef struct FinishRequest
 	FinishAction action;
 	int64 delay_usecs;         /* release: delay before the jobs can run again */
 	const text *reason;        /* release: the worker's explanation, or NULL */
-	bool no_handler;           /* release: the worker has no handler for the jobs */
+	WorkerLacks lacks;         /* release: what keeps the worker from running the jobs */
 	TimestampTz suspend_until; /* release: if nonzero, suspend the job until this time */
 
 	/*

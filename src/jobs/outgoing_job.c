@@ -50,10 +50,11 @@ outgoing_job_lock_and_outdate(StoreTable *table, TupleTableSlot *job, bool wait)
  *
  * If another transaction is superseding or cancelling the job, we wait for it. We then record in
  * the job's row that it no longer belongs to the lease, so that no one else can supersede, cancel
- * or finish this attempt.
+ * or finish this attempt. If the job never started, its next claim is not sampled as a new wait.
  */
 bool
-job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
+job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job,
+				bool unstarted)
 {
 	/* The group lease's lock isn't enough, since some calls update an active job without it. */
 	if (lease->group_id > 0 &&
@@ -61,7 +62,7 @@ job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableS
 		store_report_corrupt_job(lease->job_ids[position],
 								 "was deleted, but its lease still exists");
 	if (!slot_bool(job, Anum_job_outdated))
-		store_job_mark_left_lease(table, job, lease->token);
+		store_job_mark_left_lease(table, job, lease->token, unstarted);
 	return slot_bool(job, Anum_job_outdated) || job_cancel_requested(lease, position, job);
 }
 

@@ -22,7 +22,7 @@ job_cancel_requested(const Lease *lease, int position, TupleTableSlot *job)
 
 extern TM_Result outgoing_job_lock_and_outdate(StoreTable *table, TupleTableSlot *job, bool wait);
 extern bool job_is_outgoing(StoreTable *table, const Lease *lease, int position,
-							TupleTableSlot *job);
+							TupleTableSlot *job, bool unstarted);
 extern bool outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot,
 										  const QueueInfo *queue, TupleTableSlot *job);
 extern bool outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,

@@ -527,14 +527,14 @@ transition_truncate_error(const text *error)
  */
 void
 transition_set_release_reason(JobTables *tables, TupleTableSlot *job, const JobAttempt *attempt,
-							  const text *reason, bool no_handler, TimestampTz since)
+							  const text *reason, WorkerLacks lacked, TimestampTz since)
 {
 	char *reason_str = text_to_cstring(transition_truncate_error(reason));
 	char *message = attempt->worker ? psprintf("worker \"%s\": %s",
 											   text_to_cstring(attempt->worker), reason_str)
 									: psprintf("an unnamed worker: %s", reason_str);
 
-	store_job_set_returned(tables->job, job, cstring_to_text(message), no_handler, since);
+	store_job_set_returned(tables->job, job, cstring_to_text(message), lacked, since);
 }
 
 /*

@@ -114,7 +114,7 @@ extern JobFailResult transition_fail(JobTables *tables, QueueInfo *queue, TupleT
 									 TimestampTz *retry_at);
 extern void transition_set_release_reason(JobTables *tables, TupleTableSlot *job,
 										  const JobAttempt *attempt, const text *reason,
-										  bool no_handler, TimestampTz since);
+										  WorkerLacks lacked, TimestampTz since);
 extern void transition_to_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 								  int32 attempt, TimestampTz visible_at, bool suspended);
 

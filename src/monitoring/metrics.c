@@ -3,14 +3,13 @@
  * metrics.c
  *		Export metrics for monitoring systems.
  *
- * All metrics are defined in database_metrics[] and queue_metrics[], whose help texts also appear
- * in the manual. jobq.metrics() returns them in the Prometheus text format, and metric_values()
- * returns the same values as rows.
+ * Each metric has a MetricDef, whose help text also appears in the manual. jobq.metrics() returns
+ * them in the Prometheus text format, and metric_values() returns the same values as rows.
  *
  * The values come from shared memory, the first ticket at each priority in each queue, the oldest
- * leases, and the server's list of running transactions, so the cost is independent of the backlog
- * size. The exception is that we have to count rows when a queue's shared counters are inexact:
- * shortly after server start, on a standby, or if the queue has no slot.
+ * leases, problems(), and the server's list of running transactions, so the cost is independent of
+ * the backlog size. The exception is that we have to count rows when a queue's shared counters are
+ * inexact: shortly after server start, on a standby, or if the queue has no slot.
  *
  *-------------------------------------------------------------------------
  */
@@ -37,6 +36,7 @@
 #include "cache/spi.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/oldest_lease.h"
+#include "monitoring/problems.h"
 #include "monitoring/queue_stats.h"
 #include "shmem/executor_slots.h"
 
@@ -231,11 +231,25 @@ static const MetricDef queue_metrics[NUM_QUEUE_METRICS] = {
 					  "Dequeue scans, including those that found no job."},
 	[QUEUE_CLAIM_BUFFERS] = {"claim_buffers_total", METRIC_COUNTER,
 							 "Pages read by dequeue scans, from cache or disk."},
-	[QUEUE_WAIT_SECONDS] = {"wait_seconds", METRIC_HISTOGRAM,
-							"Time from a job becoming available to its first start."},
+	[QUEUE_WAIT_SECONDS] =
+		{"wait_seconds", METRIC_HISTOGRAM,
+		 "Time from a job becoming available to its first start, or to its start after a snooze or a wait."},
 	[QUEUE_RUN_SECONDS] = {"run_seconds", METRIC_HISTOGRAM,
 						   "Duration of each completed job's final attempt."},
 };
+
+static const MetricDef problems_metric = {
+	"open_problems", METRIC_GAUGE,
+	"Rows of problems(), by queue, kind and severity. The queue is empty if a problem has none."};
+
+/* A sample's labels. Each is optional. */
+typedef struct MetricLabels
+{
+	const char *queue;
+	double bound; /* a histogram bucket's upper bound */
+	const char *kind;
+	const char *severity; /* set together with kind */
+} MetricLabels;
 
 /* Output destination. Exactly one of the fields is set. */
 typedef struct MetricsOutput
@@ -244,8 +258,7 @@ typedef struct MetricsOutput
 	ReturnSetInfo *rsinfo;
 } MetricsOutput;
 
-#define NUM_METRIC_COLUMNS 4 /* name, queue, le, value */
-#define NO_BUCKET_BOUND 0    /* "bound" argument for samples that aren't histogram buckets */
+#define NUM_METRIC_COLUMNS 6 /* name, queue, le, value, kind, severity */
 
 static double
 usecs_to_seconds(int64 usecs)
@@ -397,28 +410,30 @@ collect_queue_metrics(const QueueStats *stats, TimestampTz now, double *values)
 
 /* Append a per-queue sample's labels, escaping the queue name. */
 static void
-append_labels(StringInfo buf, const char *queue, double bound)
+append_labels(StringInfo buf, MetricLabels labels)
 {
 	appendStringInfoString(buf, "{queue=\"");
-	for (; *queue; queue++)
+	for (const char *c = labels.queue; *c; c++)
 	{
-		if (*queue == '\\' || *queue == '"' || *queue == '\n')
+		if (*c == '\\' || *c == '"' || *c == '\n')
 			appendStringInfoCharMacro(buf, '\\');
-		appendStringInfoCharMacro(buf, *queue == '\n' ? 'n' : *queue);
+		appendStringInfoCharMacro(buf, *c == '\n' ? 'n' : *c);
 	}
-	if (isinf(bound))
+	if (isinf(labels.bound))
 		appendStringInfoString(buf, "\",le=\"+Inf");
-	else if (bound != NO_BUCKET_BOUND)
-		appendStringInfo(buf, "\",le=\"%.3f", bound);
+	else if (labels.bound != 0)
+		appendStringInfo(buf, "\",le=\"%.3f", labels.bound);
+	if (labels.kind)
+		appendStringInfo(buf, "\",kind=\"%s\",severity=\"%s", labels.kind, labels.severity);
 	appendStringInfoString(buf, "\"}");
 }
 
 static void
-append_line(StringInfo buf, const char *name, const char *queue, double bound, double value)
+append_line(StringInfo buf, const char *name, MetricLabels labels, double value)
 {
 	appendStringInfoString(buf, name);
-	if (queue)
-		append_labels(buf, queue, bound);
+	if (labels.queue)
+		append_labels(buf, labels);
 	if (value == (double) (int64) value)
 		appendStringInfo(buf, " " INT64_FORMAT "\n", (int64) value);
 	else
@@ -426,18 +441,25 @@ append_line(StringInfo buf, const char *name, const char *queue, double bound, d
 }
 
 static void
-append_row(ReturnSetInfo *rsinfo, const char *name, const char *queue, double bound, double value)
+append_row(ReturnSetInfo *rsinfo, const char *name, MetricLabels labels, double value)
 {
-	text *name_text = cstring_to_text(name);
-	text *queue_text = queue ? cstring_to_text(queue) : NULL;
-	Datum values[NUM_METRIC_COLUMNS] = {PointerGetDatum(name_text), PointerGetDatum(queue_text),
-										Float8GetDatum(bound), Float8GetDatum(value)};
-	bool nulls[NUM_METRIC_COLUMNS] = {false, queue == NULL, bound == NO_BUCKET_BOUND, false};
+	const char *texts[NUM_METRIC_COLUMNS] = {name, labels.queue, NULL,
+											 NULL, labels.kind,  labels.severity};
+	Datum values[NUM_METRIC_COLUMNS] = {0, 0, Float8GetDatum(labels.bound), Float8GetDatum(value)};
+	bool nulls[NUM_METRIC_COLUMNS] = {false,
+									  labels.queue == NULL || labels.queue[0] == '\0',
+									  labels.bound == 0,
+									  false,
+									  labels.kind == NULL,
+									  labels.kind == NULL};
 
+	for (int i = 0; i < NUM_METRIC_COLUMNS; i++)
+		if (texts[i])
+			values[i] = CStringGetTextDatum(texts[i]);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
-	pfree(name_text);
-	if (queue_text)
-		pfree(queue_text);
+	for (int i = 0; i < NUM_METRIC_COLUMNS; i++)
+		if (texts[i])
+			pfree(DatumGetPointer(values[i]));
 }
 
 /* Write a metric's HELP and TYPE lines if the output is text, and return its full name. */
@@ -453,16 +475,15 @@ begin_metric(const MetricsOutput *out, const char *prefix, const MetricDef *metr
 	return name;
 }
 
-/* Emit one sample as a text line or a row. queue is NULL for database-wide metrics. */
+/* Emit one sample as a text line or a row. */
 static void
-emit_sample(const MetricsOutput *out, const char *name, const char *queue, double bound,
-			double value)
+emit_sample(const MetricsOutput *out, const char *name, MetricLabels labels, double value)
 {
 	CHECK_FOR_INTERRUPTS();
 	if (out->text)
-		append_line(out->text, name, queue, bound, value);
+		append_line(out->text, name, labels, value);
 	else
-		append_row(out->rsinfo, name, queue, bound, value);
+		append_row(out->rsinfo, name, labels, value);
 }
 
 /* Emit each queue's histogram for one kind of latency: cumulative buckets, sum and count. */
@@ -483,11 +504,15 @@ emit_histograms(const MetricsOutput *out, const char *name, const QueueStats *st
 		for (int b = 0; b < METRIC_BUCKETS - 1; b++)
 		{
 			count += histogram_metric_bucket(h, b);
-			emit_sample(out, bucket_name, queue, bucket_upper_bound(b), (double) count);
+			emit_sample(out, bucket_name,
+						(MetricLabels){.queue = queue, .bound = bucket_upper_bound(b)},
+						(double) count);
 		}
-		emit_sample(out, bucket_name, queue, get_float8_infinity(), (double) h->count);
-		emit_sample(out, sum_name, queue, NO_BUCKET_BOUND, usecs_to_seconds(h->sum_usecs));
-		emit_sample(out, count_name, queue, NO_BUCKET_BOUND, (double) h->count);
+		emit_sample(out, bucket_name,
+					(MetricLabels){.queue = queue, .bound = get_float8_infinity()},
+					(double) h->count);
+		emit_sample(out, sum_name, (MetricLabels){.queue = queue}, usecs_to_seconds(h->sum_usecs));
+		emit_sample(out, count_name, (MetricLabels){.queue = queue}, (double) h->count);
 	}
 }
 
@@ -498,8 +523,26 @@ emit_database_metrics(const MetricsOutput *out, DbSlot *db, int nqueues)
 
 	collect_database_metrics(db, nqueues, values);
 	for (int m = 0; m < NUM_DB_METRICS; m++)
-		emit_sample(out, begin_metric(out, "jobq_", &database_metrics[m]), NULL, NO_BUCKET_BOUND,
+		emit_sample(out, begin_metric(out, "jobq_", &database_metrics[m]), (MetricLabels){0},
 					values[m]);
+}
+
+static void
+emit_problem_counts(const MetricsOutput *out, DbSlot *db, bool with_database)
+{
+	const char *name = begin_metric(out, "jobq_", &problems_metric);
+	List *counts = problems_count(db);
+	ListCell *lc;
+
+	foreach (lc, counts)
+	{
+		const ProblemCount *count = lfirst(lc);
+		MetricLabels labels = {
+			.queue = count->queue, .kind = count->kind, .severity = count->severity};
+
+		if (with_database || count->queue[0] != '\0')
+			emit_sample(out, name, labels, count->nproblems);
+	}
 }
 
 /*
@@ -528,8 +571,9 @@ emit_all_metrics(const MetricsOutput *out, DbSlot *db, bool with_database)
 			emit_histograms(out, name, stats, n, m - NUM_QUEUE_SCALARS);
 		else
 			for (int i = 0; i < n; i++)
-				emit_sample(out, name, stats[i].queue->name, NO_BUCKET_BOUND, values[i][m]);
+				emit_sample(out, name, (MetricLabels){.queue = stats[i].queue->name}, values[i][m]);
 	}
+	emit_problem_counts(out, db, with_database);
 }
 
 /* metrics(): return this database's metrics in the Prometheus text format. */

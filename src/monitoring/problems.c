@@ -18,6 +18,9 @@
 #include "catalog/pg_type.h"
 #include "funcapi.h"
 #include "miscadmin.h"
+#include "replication/syncrep.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/snapmgr.h"
@@ -47,12 +50,14 @@
 #include "monitoring/reason.h"
 #include "monitoring/recent_dead_jobs.h"
 #include "shmem/queue_flow.h"
+#include "shmem/stalled_commits.h"
 #include "shmem/worker_reports.h"
 
 PG_FUNCTION_INFO_V1(jobq_problems);
 PG_FUNCTION_INFO_V1(jobq_problem_details);
 
 #define NUM_PROBLEM_COLUMNS 13
+#define DEFAULT_MIN_WAIT_USECS USECS_PER_MINUTE /* as in the declaration of problems() */
 
 /* Additional columns returned by _problems(). */
 enum
@@ -78,7 +83,10 @@ enum
 #define RECENT_RETRY_WINDOW_USECS (15 * USECS_PER_MINUTE)
 
 /* Grace period for a rolling deploy, during which old workers release jobs they can't handle. */
-#define NO_HANDLER_GRACE_USECS (10 * USECS_PER_MINUTE)
+#define UNRUNNABLE_GRACE_USECS (10 * USECS_PER_MINUTE)
+
+/* A group that has waited this long for a failing job is critical. */
+#define GROUP_RETRYING_GRACE_USECS (10 * USECS_PER_MINUTE)
 
 /* An idle worker would claim a ready job well within this time. */
 #define NO_DEQUEUE_THRESHOLD_USECS (10 * USECS_PER_SEC)
@@ -112,6 +120,8 @@ typedef enum ProblemSeverity
 	SEVERITY_NOTICE    /* the condition is intentional, or harmless so far */
 } ProblemSeverity;
 
+static const char *const severity_names[] = {"critical", "warning", "notice"};
+
 typedef struct ProblemKind
 {
 	const char *name;
@@ -125,12 +135,15 @@ typedef struct ProblemKind
 	const char *summary;
 } ProblemKind;
 
-/* All problem kinds, most severe first. */
+#define GROUP_RETRYING_SUMMARY "A group is waiting for a failing job."
+
+/* All problem kinds, most severe first. If a kind is listed twice, see Reason.is_escalated. */
 static const ProblemKind problem_kinds[] = {
 	{"lost_jobs", SEVERITY_CRITICAL, false, "Jobs were lost."},
 	{"damage", SEVERITY_CRITICAL, false, NULL},
 	{"disabled", SEVERITY_CRITICAL, false, NULL},
 	{"not_adopted", SEVERITY_CRITICAL, false, NULL},
+	{"stalled_commit", SEVERITY_CRITICAL, false, NULL},
 	{"handlers_stopped", SEVERITY_CRITICAL, true, NULL},
 	{"no_executor", SEVERITY_CRITICAL, true, NULL},
 	{"unconfirmed_handler", SEVERITY_CRITICAL, true, NULL},
@@ -142,12 +155,15 @@ static const ProblemKind problem_kinds[] = {
 	{"silent_worker", SEVERITY_CRITICAL, false, NULL},
 	{"no_worker", SEVERITY_CRITICAL, true, NULL},
 	{"no_handler", SEVERITY_CRITICAL, true, "Workers have no handler for some jobs."},
+	{"no_transaction", SEVERITY_CRITICAL, true, "Workers cannot begin some jobs' transactions."},
 	{"group_blocked", SEVERITY_CRITICAL, true, "A group is blocked by a dead job."},
+	{"group_retrying", SEVERITY_CRITICAL, true, GROUP_RETRYING_SUMMARY},
 	{"broken_schedule", SEVERITY_CRITICAL, false, "A schedule's next run time cannot be computed."},
 	{"unusable_schedule", SEVERITY_CRITICAL, false, "A schedule cannot enqueue its jobs."},
 	{"hung_job", SEVERITY_WARNING, false, "A job appears to be hung."},
 	{"dead_schedule", SEVERITY_WARNING, false, "A scheduled job failed permanently or expired."},
 	{"dead_jobs", SEVERITY_WARNING, false, "Jobs have failed permanently."},
+	{"group_retrying", SEVERITY_WARNING, true, GROUP_RETRYING_SUMMARY},
 	{"retrying_jobs", SEVERITY_WARNING, false, NULL},
 	{"failed_schedule", SEVERITY_WARNING, false, "A schedule's last run failed."},
 	{"late_schedule", SEVERITY_WARNING, false, "A schedule is overdue."},
@@ -340,6 +356,26 @@ report_stalls(ProblemScan *scan)
 		if (last_problem(scan)->nwaiting > 0)
 			append_waiting_count(last_problem(scan), last_problem(scan)->nwaiting);
 	}
+}
+
+/* Report the oldest stalled commit. While there is one, no lease expires. */
+static void
+check_stalled_commits(ProblemScan *scan)
+{
+	TimestampTz since;
+	int pid = stalled_commits_find(scan->db, &since);
+	PGPROC *proc = BackendPidGetProc(pid);
+
+	if (proc == NULL)
+		return;
+	reason_add(&scan->list, "stalled_commit",
+			   "The session with PID %d has been committing since %s, and is waiting for %s. Until"
+			   " it finishes, no lease expires, so the jobs of crashed workers are not recovered.",
+			   pid, reason_format_time(since),
+			   proc->syncRepState == SYNC_REP_WAITING ? "a synchronous standby"
+													  : "the disk or a lock");
+	last_problem(scan)->key = psprintf("%d", pid);
+	last_problem(scan)->since = since;
 }
 
 /* Return a phrase that describes the period covered by a queue's per-minute counters. */
@@ -557,6 +593,75 @@ check_group_cool_downs(ProblemScan *scan)
 	}
 }
 
+/* Add the first line of the error in an SPI result to a problem, unless it is null. */
+static void
+attach_error(Reason *problem, uint64 row, int column)
+{
+	bool isnull;
+	Datum error = spi_value(row, column, &isnull);
+
+	if (isnull)
+		return;
+	problem->error = store_error_first_line(DatumGetTextPP(error));
+	reason_append_error(problem, problem->error);
+}
+
+/*
+ * Report FIFO groups in which jobs have been waiting for at least min_wait while the first job is
+ * retried. We examine each queue's 2,000 failures of the oldest unfinished jobs.
+ *
+ * The wait counts from that job's first failure since it last saved a step, so that one retry in a
+ * long backlog is not reported. If retry_at doesn't match, the job was snoozed or rescheduled.
+ */
+static void
+check_retrying_groups(ProblemScan *scan)
+{
+	static SpiStatement query = {
+		.sql = "SELECT q.name, j.group_key, n.jobs, w.since, j.id, left(l.error, 1000), l.retry_at"
+			   " FROM jobq_internal.queue q"
+			   " CROSS JOIN LATERAL (SELECT DISTINCT job_id FROM (SELECT job_id"
+			   " FROM jobq_internal.failure WHERE queue_id = q.id ORDER BY job_id LIMIT 2000) f) f"
+			   " CROSS JOIN LATERAL (SELECT group_id, not_before FROM jobq_internal.group_backlog"
+			   " WHERE job_id = f.job_id AND not_before IS NOT NULL OFFSET 0) b"
+			   " CROSS JOIN LATERAL (SELECT id, group_key, free_attempts FROM jobq_internal.job"
+			   " WHERE id = f.job_id OFFSET 0) j"
+			   " CROSS JOIN LATERAL (SELECT error, retry_at, least(at, min(at) FILTER"
+			   " (WHERE attempt > coalesce(j.free_attempts, 0)) OVER ()) AS first_at"
+			   " FROM jobq_internal.failure WHERE job_id = j.id ORDER BY attempt DESC LIMIT 1) l"
+			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs, (array_agg(job_id))[1] AS next_id"
+			   " FROM (SELECT job_id FROM jobq_internal.group_backlog WHERE group_id = b.group_id"
+			   " AND job_id <> j.id ORDER BY group_seq LIMIT 1000) n) n"
+			   " CROSS JOIN LATERAL (SELECT greatest(created, l.first_at) AS since"
+			   " FROM jobq_internal.job WHERE id = n.next_id OFFSET 0) w"
+			   " WHERE q.id = ANY ($1) AND l.retry_at = b.not_before AND w.since <= $2"
+			   " AND NOT EXISTS (SELECT FROM jobq_internal.pause p WHERE p.queue_id = q.id"
+			   " AND p.group_key IN ('', j.group_key))" FAIR_ORDER_BY_SQL(
+				   "q.id", "w.since") " LIMIT " PROBLEM_LIMIT_SQL,
+		.expected = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
+	uint64 n = run_problem_query(scan, &query, scan->now - scan->min_wait);
+
+	for (uint64 i = 0; i < n; i++)
+	{
+		int64 job_id = spi_int64(i, 5);
+		Reason *problem;
+
+		reason_add(&scan->list, "group_retrying",
+				   "Group \"%s\" is waiting for job " INT64_FORMAT ", which has failed and will be"
+				   " retried at %s. Fix the cause and retry it now, or cancel it.",
+				   spi_text(i, 2), job_id, reason_format_time(spi_int64(i, 7)));
+		reason_set_fix(&scan->list, "run_now",
+					   reason_format_args("{\"job_ids\": [" INT64_FORMAT "]}", job_id));
+		set_problem_details(scan, i);
+		problem = last_problem(scan);
+		problem->job_id = job_id;
+		problem->more_jobs = problem->njobs >= MAX_GROUP_JOBS;
+		problem->is_escalated = scan->now - problem->since >= GROUP_RETRYING_GRACE_USECS;
+		attach_error(problem, i, 6);
+	}
+}
+
 /* Attach a failing job and its last error to the most recent problem, if the job still exists. */
 static void
 attach_failing_job(ProblemScan *scan, int64 job_id)
@@ -567,19 +672,12 @@ attach_failing_job(ProblemScan *scan, int64 job_id)
 								 .argtypes = {INT8OID}};
 	Datum id = Int64GetDatum(job_id);
 	uint64 n = spi_run(&query, &id, NULL);
-	Reason *problem = last_problem(scan);
-	bool isnull;
-	Datum error;
 
 	MemoryContextSwitchTo(scan->scope.caller_context);
 	if (n == 0)
 		return;
-	problem->job_id = job_id;
-	error = spi_value(0, 1, &isnull);
-	if (isnull)
-		return;
-	problem->error = store_error_first_line(DatumGetTextPP(error));
-	reason_append_error(problem, problem->error);
+	last_problem(scan)->job_id = job_id;
+	attach_error(last_problem(scan), 0, 1);
 }
 
 /* Report repeated failures early, since jobs can take hours to exhaust their retries. */
@@ -889,43 +987,61 @@ check_open_batches(ProblemScan *scan)
 }
 
 /*
- * Report old jobs that a worker has just released because it has no handler for them. Such jobs
- * become due again within seconds, so we examine only the next 200 delayed tickets per queue, and
- * ignore any that are hours away. For a group ticket, we examine the group's first job.
+ * Report old jobs that a worker has just released because it lacks a handler or a transaction for
+ * them. Such jobs become due again within seconds, so we examine only the next 200 delayed tickets
+ * per queue, and ignore any that are hours away. For a group ticket, we examine the group's first
+ * job.
  *
- * The no_handler flag is stale unless the job's run_at matches the ticket's timestamp. See
+ * The two flags are stale unless the job's run_at matches the ticket's timestamp. See
  * describe_release_reason() in explain_job.c.
  */
 static void
-check_missing_handlers(ProblemScan *scan)
+check_unrunnable_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
-		.sql = "SELECT q.name, n.name, n.jobs, n.since FROM jobq_internal.queue q"
-			   " CROSS JOIN LATERAL (SELECT j.name, count(*) AS jobs, min(j.created) AS since"
+		.sql = "SELECT q.name, n.name, n.jobs, n.since, n.no_handler::int::bigint, n.job_id,"
+			   " n.error"
+			   " FROM jobq_internal.queue q"
+			   " CROSS JOIN LATERAL (SELECT j.name, count(*) AS jobs, min(j.created) AS since,"
+			   " j.no_handler, min(j.id) AS job_id,"
+			   " (array_agg(left(j.returned, 1000) ORDER BY j.id))[1] AS error"
 			   " FROM (SELECT * FROM jobq_internal.delayed d WHERE d.queue_id = q.id"
 			   " AND d.visible_at < $2 + interval '90 min' ORDER BY d.visible_at LIMIT 200) d"
 			   " LEFT JOIN LATERAL (SELECT b.job_id, greatest(b.since, b.not_before) AS since"
 			   " FROM jobq_internal.group_backlog b"
 			   " WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"
-			   " CROSS JOIN LATERAL (SELECT j.name, j.created, j.run_at, j.no_handler"
+			   " CROSS JOIN LATERAL (SELECT j.id, j.name, j.created, j.run_at, j.returned,"
+			   " j.no_handler, j.no_transaction"
 			   " FROM jobq_internal.job j WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
 			   " WHERE j.created <= $2 AND j.run_at = coalesce(b.since, d.visible_at)"
-			   " AND j.no_handler"
-			   " GROUP BY j.name ORDER BY j.name LIMIT 10) n"
+			   " AND (j.no_handler OR j.no_transaction)"
+			   " GROUP BY j.name, j.no_handler ORDER BY j.name LIMIT 10) n"
 			   " WHERE q.id = ANY ($1)",
 		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = run_problem_query(scan, &query, scan->now - NO_HANDLER_GRACE_USECS);
+	uint64 n = run_problem_query(scan, &query, scan->now - UNRUNNABLE_GRACE_USECS);
 
 	for (uint64 i = 0; i < n; i++)
 	{
 		const char *name = spi_text(i, 2);
+		const char *which = name ? psprintf("named \"%s\"", name) : "without a name";
 
-		reason_add(&scan->list, "no_handler",
-				   "Workers on queue \"%s\" have no handler for jobs %s. Start a worker that has"
-				   " one, or cancel these jobs.",
-				   spi_text(i, 1), name ? psprintf("named \"%s\"", name) : "without a name");
+		if (spi_int64(i, 5) != 0)
+			reason_add(
+				&scan->list, "no_handler",
+				"Workers on queue \"%s\" have no handler for jobs %s. Start a worker that has"
+				" one, or cancel these jobs.",
+				spi_text(i, 1), which);
+		else
+		{
+			reason_add(&scan->list, "no_transaction",
+					   "Workers on queue \"%s\" cannot begin the transaction for some jobs %s. Fix"
+					   " the cause, or cancel these jobs.",
+					   spi_text(i, 1), which);
+			last_problem(scan)->job_id = spi_int64(i, 6);
+			attach_error(last_problem(scan), i, 7);
+		}
 		set_problem_details(scan, i);
 		/* The results are incomplete, because the query misses jobs that are currently ready. */
 		last_problem(scan)->more_jobs = last_problem(scan)->began_earlier = true;
@@ -992,10 +1108,15 @@ filter_visible_queues(ProblemScan *scan)
 static int
 get_problem_rank(const Reason *problem)
 {
+	int rank = -1;
+
 	for (int i = 0; i < lengthof(problem_kinds); i++)
-		if (strcmp(problem_kinds[i].name, problem->kind) == 0)
-			return i;
-	elog(ERROR, "problem \"%s\" has no severity", problem->kind);
+		if (strcmp(problem_kinds[i].name, problem->kind) == 0 &&
+			(rank < 0 || !problem->is_escalated))
+			rank = i;
+	if (rank < 0)
+		elog(ERROR, "problem \"%s\" has no severity", problem->kind);
+	return rank;
 }
 
 /* If the user can't read a problem's queue, hide its details, keeping only counts and times. */
@@ -1051,8 +1172,8 @@ sort_problems(ReasonList *list)
 }
 
 /*
- * Report a queue's most severe group problem (blocked, paused or cooling down), if it has any. Used
- * by explain_queue().
+ * Report a queue's most severe group problem (blocked, retrying, paused or cooling down), if it has
+ * any. Used by explain_queue().
  */
 void
 problems_explain_group(ReasonList *list, QueueStats *stats)
@@ -1063,6 +1184,7 @@ problems_explain_group(ReasonList *list, QueueStats *stats)
 	spi_begin(&scan.scope);
 	spi_force_index_scans();
 	check_blocked_groups(&scan);
+	check_retrying_groups(&scan);
 	if (scan.has_cool_downs)
 		check_group_cool_downs(&scan);
 	spi_end(&scan.scope);
@@ -1082,7 +1204,6 @@ set_text_column(Datum *values, bool *nulls, int column, const char *value)
 static void
 emit_problem_row(ReturnSetInfo *rsinfo, const Reason *problem)
 {
-	static const char *const severities[] = {"critical", "warning", "notice"};
 	const ProblemKind *kind = &problem_kinds[problem->rank];
 	int64 waiting = problem->nwaiting + (kind->blocks_jobs ? problem->njobs : 0);
 	Datum values[NUM_DETAIL_COLUMNS];
@@ -1091,7 +1212,7 @@ emit_problem_row(ReturnSetInfo *rsinfo, const Reason *problem)
 
 	values[0] = CStringGetTextDatum(problem->kind);
 	set_text_column(values, nulls, 1, problem->queue);
-	values[2] = CStringGetTextDatum(severities[kind->severity]);
+	values[2] = CStringGetTextDatum(severity_names[kind->severity]);
 	set_text_column(values, nulls, 5, problem->key);
 	nulls[6] = problem->njobs == 0;
 	values[6] = Int64GetDatum(problem->njobs);
@@ -1115,6 +1236,91 @@ emit_problem_row(ReturnSetInfo *rsinfo, const Reason *problem)
 	set_text_column(values, nulls, DETAIL_PAUSE_REASON, problem->pause_reason);
 	set_text_column(values, nulls, DETAIL_SUMMARY, problem->summary);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+}
+
+/*
+ * Fill scan->list with the problems of the queues in scan->stats, sorted and redacted. If those are
+ * all queues, include the problems that concern none in particular.
+ */
+static void
+find_problems(ProblemScan *scan, bool all_queues)
+{
+	filter_visible_queues(scan);
+	if (scan->nqueues == 0)
+		return;
+	oldest_job_find(scan->stats, scan->nqueues, scan->now - scan->min_wait);
+	oldest_lease_find(scan->stats, scan->nqueues);
+	scan->workers = worker_reports_read(scan->db, &scan->nworkers);
+	explain_server(&scan->list);
+	check_stalled_commits(scan);
+	if (all_queues)
+	{
+		explain_max_queues(&scan->list);
+		explain_pending_update(&scan->list);
+		explain_outboxes(&scan->list, scan->stats, scan->nqueues, scan->min_wait);
+	}
+	spi_begin(&scan->scope);
+	spi_force_index_scans();
+	check_blocked_groups(scan);
+	summarize_unlisted_groups(scan);
+	check_retrying_groups(scan);
+	if (scan->has_cool_downs)
+		check_group_cool_downs(scan);
+	check_dead_jobs(scan, check_schedules(scan));
+	if (scan->npending > 0)
+	{
+		check_stuck_jobs(scan);
+		check_dependency_cycles(scan);
+		check_open_batches(scan);
+	}
+	check_unrunnable_jobs(scan);
+	check_lost_jobs(scan);
+	spi_end(&scan->scope);
+	explain_handler_problems(&scan->list, scan->queue_ids);
+	stalls_detect(&scan->stalls, scan->stats, scan->nqueues, scan->now);
+	for (int i = 0; i < scan->nqueues; i++)
+	{
+		check_ready_jobs(scan, &scan->stats[i]);
+		check_retrying_jobs(scan, &scan->stats[i]);
+		check_lost_leases(scan, scan->stats[i].queue);
+	}
+	report_stalls(scan);
+	if (all_queues)
+		explain_storage(&scan->list, scan->db, scan->min_wait);
+	sort_problems(&scan->list);
+}
+
+/* Return the number of problems() rows for each queue, kind and severity, as ProblemCounts. */
+List *
+problems_count(DbSlot *db)
+{
+	ProblemScan scan = {.db = db, .now = clock_now(), .min_wait = DEFAULT_MIN_WAIT_USECS};
+	List *counts = NIL;
+	int first_of_rank = 0;
+
+	scan.stats = queue_stats_collect(db, &scan.nqueues);
+	find_problems(&scan, true);
+	for (int i = 0; i < scan.list.count; i++)
+	{
+		const Reason *problem = &scan.list.reasons[i];
+		const char *queue = problem->queue ? problem->queue : "";
+		ProblemCount *count = NULL;
+
+		if (i > 0 && problem->rank != scan.list.reasons[i - 1].rank)
+			first_of_rank = list_length(counts);
+		for (int c = first_of_rank; c < list_length(counts) && count == NULL; c++)
+			if (strcmp(((ProblemCount *) list_nth(counts, c))->queue, queue) == 0)
+				count = list_nth(counts, c);
+		if (count == NULL)
+		{
+			count = palloc(sizeof(ProblemCount));
+			*count = (ProblemCount){queue, problem->kind,
+									severity_names[problem_kinds[problem->rank].severity], 0};
+			counts = lappend(counts, count);
+		}
+		count->nproblems++;
+	}
+	return counts;
 }
 
 /*
@@ -1147,47 +1353,7 @@ problems_common(FunctionCallInfo fcinfo, const char *function, int columns)
 		queue_stats_get(scan.db, privileges_require_queue_arg(fcinfo, 1, PRIVILEGES_TO_MONITOR),
 						scan.stats);
 	}
-	filter_visible_queues(&scan);
-	if (scan.nqueues == 0)
-		return (Datum) 0;
-	oldest_job_find(scan.stats, scan.nqueues, scan.now - scan.min_wait);
-	oldest_lease_find(scan.stats, scan.nqueues);
-	scan.workers = worker_reports_read(scan.db, &scan.nworkers);
-	explain_server(&scan.list);
-	if (all_queues)
-	{
-		explain_max_queues(&scan.list);
-		explain_pending_update(&scan.list);
-		explain_outboxes(&scan.list, scan.stats, scan.nqueues, scan.min_wait);
-	}
-	spi_begin(&scan.scope);
-	spi_force_index_scans();
-	check_blocked_groups(&scan);
-	summarize_unlisted_groups(&scan);
-	if (scan.has_cool_downs)
-		check_group_cool_downs(&scan);
-	check_dead_jobs(&scan, check_schedules(&scan));
-	if (scan.npending > 0)
-	{
-		check_stuck_jobs(&scan);
-		check_dependency_cycles(&scan);
-		check_open_batches(&scan);
-	}
-	check_missing_handlers(&scan);
-	check_lost_jobs(&scan);
-	spi_end(&scan.scope);
-	explain_handler_problems(&scan.list, scan.queue_ids);
-	stalls_detect(&scan.stalls, scan.stats, scan.nqueues, scan.now);
-	for (int i = 0; i < scan.nqueues; i++)
-	{
-		check_ready_jobs(&scan, &scan.stats[i]);
-		check_retrying_jobs(&scan, &scan.stats[i]);
-		check_lost_leases(&scan, scan.stats[i].queue);
-	}
-	report_stalls(&scan);
-	if (all_queues)
-		explain_storage(&scan.list, scan.db, scan.min_wait);
-	sort_problems(&scan.list);
+	find_problems(&scan, all_queues);
 	for (int i = 0; i < scan.list.count; i++)
 		emit_problem_row(rsinfo, &scan.list.reasons[i]);
 	return (Datum) 0;

@@ -34,6 +34,7 @@ typedef struct Reason
 	int64 job_id;      /* the affected job (for dead jobs, the latest), or 0 */
 	const char *error; /* first line of that job's error, or NULL */
 	int rank;          /* index of this kind in problem_kinds[] */
+	bool is_escalated; /* use the higher of this kind's two severities */
 
 	/* These fields are output only by _problems(). See its SQL COMMENT for details. */
 

@@ -4,16 +4,16 @@
 CREATE FUNCTION jobq.metrics()
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_metrics';
 COMMENT ON FUNCTION jobq.metrics IS
-'Returns all metrics for this database in Prometheus text format. It reads only the first job in
-each queue. Members of pg_monitor can call it.';
+'Returns all metrics for this database in Prometheus text format. Its cost depends on the number
+of queues, not jobs. Members of pg_monitor can call it.';
 
 CREATE FUNCTION jobq.metric_values()
-	RETURNS TABLE (name text, queue text, le float8, value float8)
+	RETURNS TABLE (name text, queue text, le float8, value float8, kind text, severity text)
 	LANGUAGE C ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_metric_values';
 COMMENT ON FUNCTION jobq.metric_values IS
 'Returns the same metrics as metrics(), one row per value. `queue` is NULL for database-wide
 metrics. For histogram buckets, `le` is the upper bound in seconds, or `Infinity` for the last
-bucket. Otherwise `le` is NULL.
+bucket. Otherwise `le` is NULL. `kind` and `severity` are set only for jobq_open_problems.
 
 Any role can call it and sees the queues on which it has a privilege. Database-wide rows require
 permission to call metrics().';

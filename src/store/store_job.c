@@ -45,9 +45,12 @@ update_columns(StoreTable *t, TupleTableSlot *job, const ColumnUpdate *values, i
  * attempts fail for any transaction that read the old version of the row.
  */
 void
-store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token)
+store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token, bool unstarted)
 {
-	update_columns(t, job, &(ColumnUpdate){Anum_job_left_token, Int64GetDatum(token)}, 1);
+	ColumnUpdate values[] = {{Anum_job_left_token, Int64GetDatum(token)},
+							 {Anum_job_unstarted, BoolGetDatum(unstarted)}};
+
+	update_columns(t, job, values, lengthof(values));
 }
 
 /*
@@ -90,12 +93,13 @@ store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at)
 
 /* Record which worker returned the job and why, along with its new ticket's timestamp. */
 void
-store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned, bool no_handler,
+store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned, WorkerLacks lacked,
 					   TimestampTz since)
 {
 	ColumnUpdate values[] = {{Anum_job_run_at, TimestampTzGetDatum(since)},
 							 {Anum_job_returned, PointerGetDatum(returned)},
-							 {Anum_job_no_handler, BoolGetDatum(no_handler)}};
+							 {Anum_job_no_handler, BoolGetDatum(lacked == LACKS_HANDLER)},
+							 {Anum_job_no_transaction, BoolGetDatum(lacked == LACKS_TRANSACTION)}};
 
 	update_columns(t, job, values, lengthof(values));
 }

@@ -27,7 +27,7 @@ LEFT_OUT = {
         *_many(results) *_many(errors) *_many(retry_ins) *_many(retries) *_queue(group_lease)
         alter_group(lease)
         alter_group(reset) suspend(run_at) schedule(job_name)""",
-    "Adds a few random seconds to a delay. Covered by sql/problems.sql.": "*(no_handler)",
+    "Adds a few random seconds to a delay. Covered by sql/problems.sql.": "*(no_handler) *(no_transaction)",
     "Only splits the work across several calls.": "purge_queue(max_jobs) redrive(max_jobs)",
 }
 

@@ -280,7 +280,8 @@ sql(q{SELECT count(jobq.create_queue('many ' || n)) FROM generate_series(1, 1000
 my ($pages) =
   sql('SELECT length(jobq.metrics()); EXPLAIN (ANALYZE, BUFFERS) SELECT jobq.metrics()') =~
   /shared hit=(\d+)/;
-cmp_ok($pages, '<', 30 * 1000, 'metrics() reads fewer than 30 pages per queue');
+cmp_ok($pages, '<', 80 * 1000,
+	'metrics() and the problems that it counts read few pages per queue');
 note("$pages pages");
 (undef, $series) = read_metrics(sql('SELECT jobq.metrics()') . "\n");
 is(scalar(grep { /^jobq_queue_ready\{queue="many / && $series->{$_} == 1 } keys %$series),

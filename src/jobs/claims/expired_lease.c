@@ -35,6 +35,7 @@
 #include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "shmem/lease_extension.h"
+#include "shmem/stalled_commits.h"
 #include "shmem/worker_reports.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
@@ -278,14 +279,15 @@ reclaim_ungrouped_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot
 	for (int i = 0; i < row->njobs; i++)
 	{
 		JobAttempt attempt = attempt_from_lease(row, i);
+		bool is_unstarted = row->session < 0 && unfinished > 0;
 
 		if ((row->locked_jobs_mask & (UINT64CONST(1) << i)) != 0 ||
 			!store_lease_fetch_job(tables->job, snapshot, row, i, job))
 			continue;
-		if (job_is_outgoing(tables->job, row, i, job))
+		if (job_is_outgoing(tables->job, row, i, job, is_unstarted))
 			(void) transition_cancel_outgoing(tables, queue, job, &attempt,
 											  crashed ? NULL : build_expiry_error(row, job));
-		else if (row->session < 0 && unfinished > 0)
+		else if (is_unstarted)
 		{
 			transition_requeue(tables, queue, job, attempt.number - 1, tables->now);
 			event_emit_job(queue, EVENT_WAITING, job, attempt.number - 1, EVENT_NO_DELAY, NULL);
@@ -338,7 +340,7 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 				crash_record_later_job(tables, queue, job);
 			group_lease_return_unstarted(&release, i, job, &attempt);
 		}
-		else if (job_is_outgoing(tables->job, row, i, job))
+		else if (job_is_outgoing(tables->job, row, i, job, false))
 		{
 			group_lease_save_group_key(&release, job);
 			(void) transition_cancel_outgoing(tables, queue, job, &attempt,
@@ -498,6 +500,7 @@ expired_lease_reclaim_for_queue(DbSlot *db, QueueInfo *queue, int max, bool incl
 	else if (next > now || (now < not_before && not_before - now <= ERROR_BACKOFF_USECS))
 		return 0;
 	not_before = now + SCAN_INTERVAL_USECS;
+	stalled_commits_hold_leases(db);
 	*first_seq = min_int64(*first_seq, id_allocate(db));
 	if (!subtransaction_run(reclaim_queue_leases, &args, &error))
 	{

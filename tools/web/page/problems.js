@@ -73,6 +73,12 @@ const PROBLEM_LABELS = {
 		'No handler',
 		(p) => `No worker on ${p.queue} has a handler for ${p.key ?? 'unnamed jobs'}`,
 	],
+	no_transaction: [
+		'No transaction',
+		(p) => `Workers on ${p.queue} cannot begin the transaction for ${p.key ?? 'unnamed jobs'}`,
+	],
+	stalled_commit: ['Commits stalled', () => 'Commits are stalled'],
+	group_retrying: ['Group retrying', (p) => `${groupSubject(p)} waiting for a failing job`],
 	group_blocked: ['Group blocked', (p) => `${groupSubject(p)} blocked by a dead job`],
 	hung_job: ['Job hung', (p) => `A job in ${p.queue} appears hung`],
 	retrying_jobs: ['Retrying', (p) => `Jobs in ${p.queue} keep failing`],
@@ -131,6 +137,7 @@ export function problemDetail(p, workers = []) {
 	if (p.summary) return `You need the read privilege on queue "${p.queue}" to see details.`;
 	const lastError = p.error && [' Last error: ', code(p.error)];
 	const job = h('a', { href: `#job/${p.job_id}` }, `Job ${p.job_id}`);
+	const viewJobs = (filter) => h('a', { href: queueUrl(p.queue, '', filter) }, 'View jobs');
 	switch (p.kind) {
 		case 'silent_worker': {
 			const idle = workers.find((w) => w.queue === p.queue && w.state === 'idle');
@@ -162,6 +169,14 @@ export function problemDetail(p, workers = []) {
 				p.job_id && [job, ' · '],
 				h('a', { href: queueUrl(p.queue, 'delayed') }, 'View jobs'),
 			];
+		case 'group_retrying':
+		case 'backlog':
+		case 'no_handler':
+		case 'no_transaction': {
+			const filter = p.kind.startsWith('no_') ? { name: p.key } : { group_key: p.key };
+			const links = [p.job_id && [' ', job, ' ·'], p.key && [' ', viewJobs(filter)]];
+			return [renderMessage(p.message), lastError, links];
+		}
 		case 'queue_paused':
 		case 'group_paused':
 			if (!p.paused_by) return renderMessage(p.message);

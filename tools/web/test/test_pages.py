@@ -346,6 +346,21 @@ def test_batch_can_be_closed_by_its_creator(web, open_page):
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
 
+def test_problems_link_to_their_jobs(web, open_page):
+    web.queue("orders")
+    web.sql("""SELECT jobq.enqueue('orders', name => name, group_key => key)
+               FROM unnest('{sync,sync,typo}'::text[], '{shop,shop,NULL}'::text[]) x (name, key)""")
+    web.sql("""SELECT CASE name WHEN 'sync' THEN jobq.fail(job_id, token, 'TypeError', '9 hours')
+                   ELSE jobq.release(job_id, token, '1 hour', no_handler => true) END
+               FROM jobq.dequeue('orders', 2)""")
+    web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
+    web.sql("UPDATE jobq_internal.failure SET at = at - interval '1 hour'")
+    for title, heading in ("a failing job", "in group shop"), ("has a handler", "named typo"):
+        page = open_page()
+        page.click("View jobs", page.get("row", title))
+        page.wait_for_text(heading)
+
+
 def test_problem_can_be_fixed_using_only_the_keyboard(web, page):
     """Signs in and raises a limit by keyboard, and checks that Escape discards the edit."""
     web.queue("video", ", concurrency => 2")
