@@ -370,8 +370,8 @@ recount_queues(TaskContext *task, bool all)
 /*
  * Recount queues as needed. After a PREPARE TRANSACTION, we recount every queue and trigger the
  * other tasks, over and over until no prepared transaction involving jobq remains. We can't wait
- * for that moment, because one of them may commit while another stays open, and limits and executors
- * rely on the counters.
+ * for that moment, because one of them may commit while another stays open, and limits and
+ * executors rely on the counters.
  */
 static void
 recount_jobs_run(TaskContext *task)

@@ -233,7 +233,8 @@ static const MetricDef queue_metrics[NUM_QUEUE_METRICS] = {
 							 "Pages read by dequeue scans, from cache or disk."},
 	[QUEUE_WAIT_SECONDS] =
 		{"wait_seconds", METRIC_HISTOGRAM,
-		 "Time from a job becoming available to its first start, or to its start after a snooze or a wait."},
+		 "Time from a job becoming available to its first start, or to its start after a snooze "
+		 "or a wait."},
 	[QUEUE_RUN_SECONDS] = {"run_seconds", METRIC_HISTOGRAM,
 						   "Duration of each completed job's final attempt."},
 };

@@ -174,7 +174,8 @@ export function problemDetail(p, workers = []) {
 		case 'no_handler':
 		case 'no_transaction': {
 			const filter = p.kind.startsWith('no_') ? { name: p.key } : { group_key: p.key };
-			const links = [p.job_id && [' ', job, ' ·'], p.key && [' ', viewJobs(filter)]];
+			const hasJobLink = p.job_id && p.kind !== 'group_retrying'; // its message has one
+			const links = [hasJobLink && [' ', job, ' ·'], p.key && [' ', viewJobs(filter)]];
 			return [renderMessage(p.message), lastError, links];
 		}
 		case 'queue_paused':

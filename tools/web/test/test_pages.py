@@ -355,10 +355,10 @@ def test_problems_link_to_their_jobs(web, open_page):
                FROM jobq.dequeue('orders', 2)""")
     web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
     web.sql("UPDATE jobq_internal.failure SET at = at - interval '1 hour'")
-    for title, heading in ("a failing job", "in group shop"), ("has a handler", "named typo"):
+    for title, count in ("a failing job", "2 jobs."), ("has a handler", "1 job."):
         page = open_page()
         page.click("View jobs", page.get("row", title))
-        page.wait_for_text(heading)
+        page.wait_for_text(count)
 
 
 def test_problem_can_be_fixed_using_only_the_keyboard(web, page):
