@@ -15,7 +15,8 @@ const { Connection } = require(join(require.resolve('jobq-client'), '../db/conne
 
 const WARM_UP = 5; // seconds
 const WAITING = `SELECT count(*)::int FROM pg_stat_activity
-	WHERE state = 'active' AND query LIKE 'CALL jobq._wait(%' AND NOT EXISTS (SELECT FROM jobq_internal.job)`;
+	WHERE state = 'active' AND query LIKE '/*%CALL jobq._wait(%'
+		AND NOT EXISTS (SELECT FROM jobq_internal.job)`;
 const [workers, rate, seconds] = process.argv.slice(2).map(Number);
 const payload = JSON.parse(readFileSync(`${__dirname}/baselines/payload.json`));
 const job = defineJob('mail', { queue: 'q' });

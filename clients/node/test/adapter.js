@@ -217,6 +217,8 @@ async function handler(list, job, tx) {
 	}
 }
 
+const refuse = () => Promise.reject(new Error('no such tenant'));
+
 async function handleChunk(lists, jobs) {
 	tell({ event: 'chunk', size: lists.length });
 	if (lists.some((list) => list[0]?.poison)) throw new Error('poison');
@@ -414,6 +416,7 @@ const commands = {
 		const apart = processes && jobq.inSubprocess(module.filename);
 		worker.handle(define('do', { queue: 'any' }), apart || handler);
 		worker.handle(define('tx', { queue: 'any' }), { tx: pool }, handler);
+		worker.handle(define('refused', { queue: 'any' }), { tx: refuse }, handler);
 		worker.handle(define('strict', { queue: 'any', parse: strict }), handler);
 		if (embedded) process.on('SIGTERM', () => worker.stop());
 		const running = mark.run('start', () => worker[embedded ? 'run' : 'runUntilSignal']());

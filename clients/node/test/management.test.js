@@ -90,7 +90,7 @@ test('setQueues() interrupts an idle wait, and running jobs count toward new lim
 	const running = worker.handle(job, () => finished).run();
 	t.after(() => worker.stop(0));
 	const waiting = `SELECT FROM pg_stat_activity
-		WHERE datname = current_database() AND query LIKE 'CALL jobq._wait(%'`;
+		WHERE datname = current_database() AND query LIKE '/*%CALL jobq._wait(%'`;
 	await until('the worker is waiting for jobs', async () => (await sql(waiting)).length > 0);
 
 	const sent = t.mock.method(Connection.prototype, 'query').mock;

@@ -528,7 +528,24 @@ test('a worker whose pool never frees up releases its job, and exits as stuck', 
 	const options = { queues: { [job.queue]: 1 }, stuckAfter: 100, logger: loggerInto([]) };
 	await assert.rejects(new Worker(url, options).handle(job, { tx }, String).run(), /stuck/);
 	const { state, attempt } = await getJob({ query: sql }, id);
-	assert.deepEqual([state, attempt], ['ready', 0]);
+	assert.match(state, /ready|delayed/);
+	assert.equal(attempt, 0);
+});
+
+test('runAll() throws the error of a job that cannot get its transaction', async (t) => {
+	const job = defineJob('one', { queue: await queue(t) });
+	const error = new Error('no such tenant');
+	new Worker(url, { queues: {} }).handle(job, { tx: () => Promise.reject(error) }, String);
+	await job.enqueue({ query: sql }, 1);
+	await assert.rejects(runAll(url, [job], { ignoreErrors: true }), error);
+});
+
+test("a worker keeps the password in a pool's options", () => {
+	const { configs } = expandHosts(new Pool({ host: 'a,b', password: 'secret' }).options);
+	assert.deepEqual(
+		configs.map((config) => ({ ...config }).password),
+		['secret', 'secret'],
+	);
 });
 
 test('new Worker() rejects a pool as its database argument', () => {

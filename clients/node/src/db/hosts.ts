@@ -12,7 +12,11 @@ export function expandHosts(database: string | ClientConfig | undefined): {
 	configs: ClientConfig[];
 	mayBeReadOnly: boolean;
 } {
-	const config = typeof database === 'string' ? { connectionString: database } : { ...database };
+	// In a pool's options, the password is not enumerable, so a spread alone would drop it.
+	const config: ClientConfig =
+		typeof database === 'string'
+			? { connectionString: database }
+			: { ...database, password: database?.password };
 	const [, prefix, authority, path, query] =
 		URL_PATTERN.exec(config.connectionString ?? '') ?? [];
 	const params = new URLSearchParams(query);

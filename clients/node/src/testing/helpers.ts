@@ -24,6 +24,7 @@ import {
 	Worker,
 	MAX_CLAIM_WAIT,
 	START_TIMEOUT_FRACTION,
+	STOPS_WITHOUT_TRANSACTION,
 	type InternalOptions,
 } from '../worker/worker';
 import { runInline } from './inline';
@@ -84,7 +85,8 @@ export async function enqueued<Payload>(
  * @param options.ahead - How far to advance the clock, such as `'2 days'`.
  * @param options.ignoreErrors - Do not throw handler errors. Use this to test retries.
  * @throws If a handler failed, other than with `RetryIn` or `Discard`. The first such error is
- *   rethrown after all jobs have run.
+ *   rethrown after all jobs have run. If a job cannot get its transaction, that error is thrown
+ *   right away, even with `ignoreErrors`.
  */
 export async function runAll(
 	database: Connection | Database,
@@ -135,6 +137,7 @@ async function runInWorker(
 		name: 'runAll',
 		[MAX_CLAIM_WAIT]: 20,
 		[START_TIMEOUT_FRACTION]: Infinity,
+		[STOPS_WITHOUT_TRANSACTION]: true,
 		logger,
 	};
 	const worker = new Worker(database, options);
@@ -150,6 +153,7 @@ async function runInWorker(
 		void worker.stop();
 		await Promise.allSettled([running, connection.close()]);
 	}
+	await running; // the queues may have become idle just before the worker failed
 	return errors;
 }
 
@@ -162,11 +166,7 @@ async function useReadCommitted(connection: WorkerConnection): Promise<void> {
 				'COMMITTED: connect directly',
 		);
 	}
-	await connection.query(
-		"SET default_transaction_isolation = 'read committed'",
-		[],
-		RUN_ALL_TIMEOUT_MS,
-	);
+	await connection.query("SET default_transaction_isolation = 'read committed'", []);
 	connection.overridesIsolation = false;
 }
 
@@ -177,8 +177,8 @@ async function waitIdle(
 	ahead: Interval | undefined,
 ): Promise<void> {
 	const queryValue = async (text: string, values: SqlValue[]) =>
-		(await connection.query(text, values, RUN_ALL_TIMEOUT_MS))[0][0];
-	await connection.query(CREATE_QUEUES_SQL, [arrayLiteral(queues)], RUN_ALL_TIMEOUT_MS);
+		(await connection.query(text, values))[0][0];
+	await connection.query(CREATE_QUEUES_SQL, [arrayLiteral(queues)]);
 	if (connection.overridesIsolation) await useReadCommitted(connection);
 	const until = ahead ? await queryValue(STOP_TIME_SQL, [intervalParam(ahead, 'ahead')]) : null;
 	for (const deadline = performance.now() + RUN_ALL_TIMEOUT_MS; ;) {

@@ -19,7 +19,7 @@ import type { Claimer } from './claims';
 import type { HandlerRegistry } from './handler-registry';
 import { encodeResult } from './job-result';
 import { createJob } from './job-store';
-import { coolDownOperation } from './operations';
+import { coolDownOperation, type ActionData } from './operations';
 import type { ResultWriter } from './results';
 import type { QueueSlots } from './slots';
 import { WITH_PROCESS, NOT_STARTED, type ProcessHandler } from './subprocess/pool';
@@ -28,7 +28,8 @@ import { PoolClosedError, runInTransaction } from './transaction';
 const LEASE_NOT_RENEWED = 'its lease could not be renewed in time';
 const MAX_IMMEDIATE_STARTS = 16; // claims up to this size start their jobs synchronously
 const MAX_SLOT_WAIT_MS = 200; // release prefetched jobs that have not started by then
-const POOL_RETRY_DELAY_MS = 1000; // how long a job keeps its slot after a pool error
+const SLOT_REST_MS = 100; // how long a slot stays unused after a pool error
+const POOL_LOG_INTERVAL_MS = 1000; // explain_job() shows the errors that we don't log
 const MAX_UNHANDLED_NAMES = 100; // limit on distinct unhandled job names to log
 export const MAX_TIMER_MS = 2 ** 31 - 1;
 
@@ -40,6 +41,7 @@ export class JobRunner {
 	stopping = false;
 	// How long a job may wait for a child process to start, as a fraction of the job's timeout.
 	startTimeoutFraction = 0.1;
+	stopsWithoutTransaction = false; // stop the worker if a job cannot get its transaction
 	maxMemory?: number; // in bytes, for each child process
 	claimer!: Claimer; // set by connect()
 	results!: ResultWriter;
@@ -48,6 +50,7 @@ export class JobRunner {
 	#stuckAfter;
 	#stopWorker;
 	#filling = false;
+	#nextPoolLogAt = 0;
 
 	constructor(
 		definitions: HandlerRegistry,
@@ -116,7 +119,8 @@ export class JobRunner {
 					run.queue === timedOut.queue && run.groupKey === timedOut.groupKey;
 				if (sameGroup && timedOut.groupKey !== null) timedOut.blockedJobId ??= run.id;
 				if (!run.isOver && (run.id === timedOut.id || run.id === timedOut.blockedJobId)) {
-					this.#release(run, '1 s', 'a timed-out handler is still running');
+					const reason = 'a timed-out handler is still running';
+					this.#release(run, { delay: '1 s', reason });
 				}
 			}
 		}
@@ -252,6 +256,7 @@ export class JobRunner {
 			await runInTransaction(handler.tx!, run, this.results, this.#log, (tx, transaction) => {
 				began = true;
 				clearTimeout(poolTimer);
+				run.slots.recordTransaction();
 				this.#checkCanStart(run);
 				const job = createJob(run, transaction, settings);
 				return run.callHandler(() => handler.run(value, job, tx));
@@ -262,9 +267,7 @@ export class JobRunner {
 				this.#stopWorker(error); // all later jobs would fail too
 				throw new Snooze('1 s', error.message);
 			}
-			if (began) throw error;
-			this.#releaseWithoutTransaction(run, describeError(error));
-			await sleep(POOL_RETRY_DELAY_MS); // keep the slot, since the next job would fail too
+			if (!began && this.#releaseWithoutTransaction(run, error)) await sleep(SLOT_REST_MS);
 			throw error;
 		}
 	}
@@ -276,19 +279,25 @@ export class JobRunner {
 		const reason = "the pool had no free connection within half of the job's timeout";
 		const release = () => {
 			run.blockedOnPool = true;
-			this.#releaseWithoutTransaction(run, reason);
+			this.#releaseWithoutTransaction(run, new Error(reason));
 		};
 		return setTimeout(release, Math.max(wait, 0));
 	}
 
-	// Releases a job whose handler could not start because it didn't get its transaction.
-	#releaseWithoutTransaction(run: JobRun, reason: string): void {
-		if (run.isOver) return;
+	// Releases a job whose handler could not start because it didn't get its transaction. Returns
+	// whether its slot should rest.
+	#releaseWithoutTransaction(run: JobRun, error: unknown): boolean {
+		if (run.isOver) return false;
+		const reason = describeError(error);
 		const text = `could not begin its transaction: ${reason}`;
-		this.#log.job('warn', run, `was released because it ${text}`);
-		run.slots.recordPoolError(reason);
+		if (performance.now() >= this.#nextPoolLogAt) {
+			this.#nextPoolLogAt = performance.now() + POOL_LOG_INTERVAL_MS;
+			this.#log.job('warn', run, `was released because it ${text}`);
+		}
 		run.abort('stop'); // don't start the handler if a connection becomes free later
-		this.#release(run, '0', joinTruncated([text]));
+		this.#release(run, { reason: joinTruncated([text]), noTransaction: true });
+		if (this.stopsWithoutTransaction) this.#stopWorker(error as Error);
+		return run.slots.recordTransactionError(run.id, reason);
 	}
 
 	// Fails the attempt when its timeout expires, even if the handler keeps running.
@@ -356,7 +365,7 @@ export class JobRunner {
 		run.payload = null; // free the memory now, since sending the outcome may take a while
 		if (value === NOT_STARTED && !run.isOver) {
 			this.claimer.discountJobs(run);
-			this.results.release(run, '0', 'the handler process is still starting');
+			this.results.release(run, { reason: 'the handler process is still starting' });
 			run.end('released');
 			return false;
 		}
@@ -384,7 +393,7 @@ export class JobRunner {
 		else if (outcome === 'cancelled') this.results.fail(run, 'cancelled');
 		else if (outcome === 'released') {
 			const reason = run.presumedLost ? LEASE_NOT_RENEWED : 'the worker has stopped';
-			this.results.release(run, '0', reason);
+			this.results.release(run, { reason });
 		} else if (run.fatalError) this.#reportFatalError(run);
 		else this.#reportError(run, value);
 		return outcome;
@@ -392,7 +401,7 @@ export class JobRunner {
 
 	#reportSnooze(run: JobRun, snooze: Snooze): void {
 		const reason = snooze.reason ? joinTruncated([snooze.reason]) : null;
-		this.results.release(run, snooze.delay, reason, coolDownOperation(run, snooze));
+		this.results.release(run, { delay: snooze.delay, reason }, coolDownOperation(run, snooze));
 		if (run.slots.pendingCoolDowns > 0) this.releaseWaiting([run.slots]);
 	}
 
@@ -509,10 +518,10 @@ export class JobRunner {
 
 	// Releases a job that has not started, along with the rest of its group lease. If the preceding
 	// job failed, the server has already released them, and this call is harmless.
-	#release(run: JobRun, delay = '0', reason: string | null = null): void {
+	#release(run: JobRun, options: Partial<ActionData['release']> = {}): void {
 		run.end('released');
 		this.claimer.discountJobs(run);
-		this.results.release(run, delay, reason);
+		this.results.release(run, options);
 		for (let successor = run.nextInGroup; successor; successor = successor.nextInGroup)
 			this.claimer.claimed.delete(successor);
 	}

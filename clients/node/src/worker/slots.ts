@@ -6,7 +6,13 @@ const PREFETCH_WINDOW_MS = 20; // prefetch as many jobs as we expect to start wi
 const MAX_PREFETCH_BYTES = 4e6; // per queue
 const RATE_SAMPLE_MS = 5;
 const MIN_CLAIM_WAIT_MS = 20;
-const POOL_ERROR_TTL_MS = 10000; // how long health() reports a pool error
+const MIN_PAUSE_MS = 1000; // how long to skip a queue after a failed claim
+const MAX_PAUSE_MS = 10000;
+const POOL_ERROR_TTL_MS = 30000; // longer than the server's delay for a job without a transaction
+// How long different jobs must have gone without a transaction before their slots rest, and before
+// health() reports it.
+const REST_AFTER_MS = 1000;
+const POOL_ERROR_AFTER_MS = 5000;
 const MAX_LOGGED_QUEUES = 10;
 const MAX_QUEUE_NAMES = 1000; // the server's limit for one claim
 
@@ -81,7 +87,10 @@ export class QueueSlots<Run extends WaitingJob = WaitingJob> {
 	#meanRunTime: number | null = null; // moving average, in milliseconds
 	#lastStartAt = 0;
 	#crashUsesAttempt = false; // true of the latest job, so probably of the next ones too
+	#lastPause = 0; // 0 unless the last claim failed
 	#poolError: { message: string; at: number } | null = null;
+	#lastFailedJob: string | null = null; // null if the last job got its transaction
+	#lastTransactionAt = -Infinity;
 
 	constructor(name: string, limit: number, maxPrefetch: number) {
 		this.name = name;
@@ -114,11 +123,41 @@ export class QueueSlots<Run extends WaitingJob = WaitingJob> {
 		return this.lastError ?? (isRecent ? error.message : null);
 	}
 
-	// Records that a job could not get its transaction. A success doesn't clear the error, because
-	// a pool that is a few connections short serves most jobs.
-	recordPoolError(reason: string): void {
-		const message = `cannot begin transactions for queue "${this.name}": ${reason}`;
-		this.#poolError = { message, at: performance.now() };
+	// Whether claims have been failing for so long that the pause has stopped growing.
+	get keepsFailing() {
+		return this.#lastPause === MAX_PAUSE_MS;
+	}
+
+	recordClaim(): void {
+		this.lastError = null;
+		this.#lastPause = 0;
+	}
+
+	// Skips the queue after a failed claim, for twice as long each time.
+	pause(now: number): void {
+		this.#lastPause = Math.min(Math.max(this.#lastPause * 2, MIN_PAUSE_MS), MAX_PAUSE_MS);
+		this.retryAt = now + this.#lastPause;
+	}
+
+	recordTransaction(): void {
+		this.#lastTransactionAt = performance.now();
+		this.#lastFailedJob = null;
+		this.#poolError = null;
+	}
+
+	// Records that a job could not get its transaction, and returns whether its slot should rest.
+	//
+	// One job may be at fault itself, but if different jobs fail in a row, we suspect the pool. The
+	// rest is short, because they could also be the jobs of one deleted tenant.
+	recordTransactionError(jobId: string, reason: string): boolean {
+		const now = performance.now();
+		const isStreak = this.#lastFailedJob !== null && this.#lastFailedJob !== jobId;
+		this.#lastFailedJob = jobId;
+		if (isStreak && now - this.#lastTransactionAt > POOL_ERROR_AFTER_MS) {
+			const message = `cannot begin transactions for queue "${this.name}": ${reason}`;
+			this.#poolError = { message, at: now };
+		}
+		return isStreak && now - this.#lastTransactionAt > REST_AFTER_MS;
 	}
 
 	get #maxWaiting() {
