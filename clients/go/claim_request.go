@@ -3,8 +3,8 @@ package jobq
 import "time"
 
 const (
-	maxClaimJobs  = 10000 // per claim
-	maxGroupBatch = 64    // jobs per group lease
+	maxClaimJobs  = 1000 // per claim
+	maxGroupBatch = 64   // jobs per group lease
 )
 
 // claimRequest holds the parameters for one claim.
@@ -32,9 +32,9 @@ func (r *claimRequest) findQueue(name string) *queueSlots {
 	return q
 }
 
-// nextRequest builds the next claim request, or returns nil if the worker cannot accept jobs now.
-// For fairness, the order of the queues rotates between calls. The caller must hold mu.
-func (c *claimer) nextRequest(now time.Time) *claimRequest {
+// nextRequest builds a claim request for these queues, or returns nil if they cannot accept jobs
+// now. For fairness, their order rotates between calls. The caller must hold mu.
+func (c *claimer) nextRequest(now time.Time, queues []*queueSlots) *claimRequest {
 	if c.state.stopping || c.state.pauseReason != "" || c.limits.reached ||
 		c.results.isBehind(now) || c.lostClaims.isFull() {
 		return nil
@@ -44,10 +44,10 @@ func (c *claimer) nextRequest(now time.Time) *claimRequest {
 		maxJobs += q.freeCapacity()
 	}
 	r := &claimRequest{id: newClaimID(), byName: c.slots.byName, maxWait: c.maxClaimWait()}
-	count := len(c.slots.queues)
+	count := len(queues)
 	c.queueOffset = (c.queueOffset + 1) % max(count, 1)
 	for i := range count {
-		q := c.slots.queues[(c.queueOffset+i)%count]
+		q := queues[(c.queueOffset+i)%count]
 		capacity := q.capacity()
 		q.wasFull = capacity == 0
 		// A pooler may have no server connection to spare for the interrupt.

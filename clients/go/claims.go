@@ -3,14 +3,12 @@ package jobq
 import (
 	"context"
 	"errors"
-	"sync"
-
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"fmt"
 	"runtime"
-	"strings"
+	"sync"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 const (
@@ -19,11 +17,23 @@ const (
 	idleWait    = 30 * time.Second       // how long an idle worker waits in one call
 )
 
+// claimMode says how the claim loop asks for its next jobs.
+type claimMode int
+
+const (
+	modeClaiming claimMode = iota // send a claim that waits up to claimWait
+	modePolling                   // send a claim that returns immediately
+	modeIdle                      // call jobq._wait, because the last claim timed out
+	modeWoken                     // jobq._wait has seen a job, so claim it before anything else
+)
+
 // claimer runs the claim loop, which uses one of the worker's two connections to claim jobs, wait
 // for new ones and send heartbeats.
 //
 // A claim blocks on the server until a job arrives, and it leaves out the queues that are full. If
 // one of those gets a free slot meanwhile, the worker's other connection interrupts the wait.
+//
+// doc/internals/claim-loop.md describes the design, which all three libraries share.
 type claimer struct {
 	*workerConfig
 	mu      *sync.Mutex
@@ -40,17 +50,15 @@ type claimer struct {
 
 	// Protected by mu.
 	extensionVerified bool         // the server is known to have jobq
-	claiming          bool         // a claim is in flight
+	claimInFlight     bool         // the server may have leases that we don't know about yet
 	wait              *claimerWait // the statement in flight, if it may block
 	queuesChanged     bool         // the loop has not seen the latest SetQueues yet
 	lastClaimAt       time.Time    // when the server last responded to a claim
 
 	// Only used by the loop.
+	mode        claimMode
 	queueCount  int
-	queueOffset int  // rotates the queue that a claim starts with
-	skipWait    bool // the next claim must return immediately
-	idle        bool // the last claim timed out without returning any jobs
-	wokenByJob  bool // the idle wait just returned because a job arrived
+	queueOffset int // rotates the queue that a claim starts with
 }
 
 // connect opens the connection and verifies that jobq is installed. It retries while the server is
@@ -58,7 +66,7 @@ type claimer struct {
 func (c *claimer) connect() error {
 	for {
 		installed := false
-		err := c.conn.query(5*time.Second, "SELECT 1 FROM pg_extension WHERE extname = 'jobq'", nil,
+		err := c.conn.query(0, "SELECT 1 FROM pg_extension WHERE extname = 'jobq'", nil,
 			func([][]byte) { installed = true })
 		switch {
 		case err == nil && !installed:
@@ -98,7 +106,7 @@ func (c *claimer) initSession(pg *pgconn.PgConn, pooled bool) error {
 
 // run is the claim loop. It returns when the worker exits.
 func (c *claimer) run() {
-	defer c.conn.close()
+	defer c.conn.shutDown()
 	reporter := &workerReporter{
 		workerConfig: c.workerConfig, slots: c.slots, conn: c.conn, startedAt: time.Now(),
 	}
@@ -111,15 +119,17 @@ func (c *claimer) run() {
 		// the connection look healthy again. A worker with no queues never claims, so it has to
 		// report regardless.
 		failing := c.conn.backoff > 0
-		if reporter.isDue() && (!failing || c.queueCount == 0) && !c.wokenByJob {
+		if reporter.isDue() && (!failing || c.queueCount == 0) && c.mode != modeWoken {
 			reporter.sendAlive()
 			continue
 		}
-		c.skipWait = c.skipWait || failing // don't block, so that we notice a recovery promptly
+		if failing {
+			c.mode = modePolling // don't block, so that we notice a recovery promptly
+		}
 
 		c.mu.Lock()
 		if c.queuesChanged {
-			c.queuesChanged, c.idle, c.wokenByJob = false, false, false
+			c.queuesChanged, c.mode = false, modeClaiming
 			reporter.invalidate()
 			c.mu.Unlock()
 			continue
@@ -131,7 +141,9 @@ func (c *claimer) run() {
 		undoIsDue := c.lostClaims.isDue(now)
 		c.mu.Unlock()
 
-		c.wokenByJob = false
+		if c.mode == modeWoken {
+			c.mode = modeClaiming
+		}
 		switch {
 		case wait <= 0:
 			c.leases.heartbeat(c.conn)
@@ -171,7 +183,7 @@ func (c *claimer) abandonLostClaimsIfStopping() {
 func (c *claimer) waitUntilResolved() {
 	for {
 		c.mu.Lock()
-		unresolved := c.claiming || !c.lostClaims.isEmpty()
+		unresolved := c.claimInFlight || !c.lostClaims.isEmpty()
 		c.mu.Unlock()
 		if !unresolved || waitFor(c.state.closed, 10*time.Millisecond, nil) {
 			return
@@ -195,7 +207,7 @@ func (c *claimer) checkLimits() (mayExit bool) {
 			c.state.fail(errors.New("jobq: " + q.lastError))
 		}
 	}
-	c.skipWait = true
+	c.mode = modePolling
 	return true
 }
 
@@ -211,7 +223,7 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 		if now.Before(q.retryAt) {
 			wait = min(wait, q.retryAt.Sub(now))
 		} else if q.lastError != "" && q.capacity() > 0 {
-			c.skipWait = true
+			c.mode = modePolling
 		}
 		if len(q.ready) == 0 {
 			continue
@@ -231,13 +243,13 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 	if !c.lostClaims.isEmpty() {
 		wait = min(wait, c.lostClaims.nextUndoAt.Sub(now))
 	}
-	r = c.nextRequest(now)
+	r = c.nextRequest(now, c.slots.queues)
 	c.wakeup.asleep = r == nil
 	if r != nil {
-		c.claiming = !c.idle || r.maxWait < claimWait || c.conn.overridesIsolation
+		c.claimInFlight = c.mode != modeIdle || r.maxWait < claimWait || c.conn.overridesIsolation
 		// We have held mu since finding the full queues, so we cannot miss a slot that frees up.
 		if r.maxWait > 0 {
-			c.wait = &claimerWait{id: r.id, isClaim: c.claiming, done: make(chan struct{})}
+			c.wait = &claimerWait{id: r.id, isClaim: c.claimInFlight, done: make(chan struct{})}
 		}
 	}
 	return r, wait
@@ -245,54 +257,67 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 
 // fetch claims jobs and passes them to the runner. An idle worker waits for a job instead.
 func (c *claimer) fetch(r *claimRequest, wait time.Duration, mayExit bool) {
-	var jobs []*Job
-	var err error
-	if c.claiming {
-		wait = min(wait, r.maxWait)
-		jobs, err = c.claim(r, wait)
-		c.skipWait, c.idle = false, wait == claimWait && len(jobs) == 0 && err == nil
-	} else {
-		c.wokenByJob, err = c.waitForJob(r, wait)
-		c.idle = !c.wokenByJob && err == nil
+	if !c.claimInFlight {
+		c.waitWhileIdle(r, wait)
+		return
 	}
-
-	c.mu.Lock()
-	c.finishWait()
-	if err == nil && c.claiming {
-		c.lastClaimAt = time.Now()
-	}
-	c.claiming = false
-	if len(jobs) > 0 && c.results.draining {
-		c.lostClaims.add(r.id) // it is too late for the results loop to release the jobs
-	} else {
-		c.runner.accept(jobs)
-	}
-	if err == nil {
-		for _, q := range r.queues {
-			q.lastError = ""
-		}
-	}
-	mayExit = mayExit && len(r.queues) == c.queueCount && !c.queuesChanged
-	c.mu.Unlock()
-
-	if len(jobs) == 1 {
-		runtime.Gosched() // let the job's handler start before the next claim
-	}
+	count, err := c.claimJobs(r, min(wait, r.maxWait))
 	switch {
 	case err != nil:
-		c.handleRejection(r, err)
-	case len(jobs) > 0:
-	case mayExit:
+		c.pauseFailingQueues(r.queues, err)
+	case count == 1:
+		runtime.Gosched() // let the job's handler start before the next claim
+	case count > 1:
+	case mayExit && len(r.queues) == c.queueCount:
 		c.exitIfEmpty()
 	case c.poll:
 		c.wakeup.sleep(time.Second)
 	}
 }
 
+// waitWhileIdle blocks until a claim is worth trying, or the wait has timed out. After an error,
+// the next claim identifies the failing queue.
+func (c *claimer) waitWhileIdle(r *claimRequest, wait time.Duration) {
+	if found, err := c.waitForJob(r, wait); err != nil {
+		c.mode = modeClaiming
+	} else if found {
+		c.mode = modeWoken
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.finishWait()
+}
+
+// claimJobs sends a claim, passes its jobs to the runner, and returns how many there were. The
+// caller must have set claimInFlight.
+func (c *claimer) claimJobs(r *claimRequest, wait time.Duration) (int, error) {
+	jobs, err := c.claim(r, wait)
+	if c.mode = modeClaiming; wait == claimWait && len(jobs) == 0 && err == nil {
+		c.mode = modeIdle
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.finishWait()
+	c.claimInFlight = false
+	if err != nil {
+		return 0, err
+	}
+	c.lastClaimAt = time.Now()
+	for _, q := range r.queues {
+		q.recordClaim()
+	}
+	if len(jobs) > 0 && c.results.draining {
+		c.lostClaims.add(r.id) // it is too late for the results loop to release the jobs
+	} else {
+		c.runner.accept(jobs)
+	}
+	return len(jobs), nil
+}
+
 // maxClaimWait returns how long the next claim may block on the server.
 func (c *claimer) maxClaimWait() time.Duration {
 	switch {
-	case c.poll || c.skipWait:
+	case c.poll || c.mode == modePolling:
 		return 0
 	case c.untilEmpty:
 		return 50 * time.Millisecond
@@ -303,10 +328,16 @@ func (c *claimer) maxClaimWait() time.Duration {
 // exitIfEmpty is called when an UntilEmpty worker is idle and could not claim a job from any queue.
 // It stops the worker, unless a rate limit is holding jobs back.
 func (c *claimer) exitIfEmpty() {
+	c.mu.Lock()
+	isStale := c.queuesChanged
+	c.mu.Unlock()
+	if isStale {
+		return
+	}
 	heldBack := false
 	queues, _ := c.slots.list()
 	names := textArrayParam(len(queues), func(i int) []byte { return []byte(queues[i]) })
-	err := c.conn.query(5*time.Second, "SELECT 1 FROM jobq._held_back($1::text[])",
+	err := c.conn.query(0, "SELECT 1 FROM jobq._held_back($1::text[])",
 		[]queryParam{names}, func([][]byte) { heldBack = true })
 	if err != nil || heldBack {
 		c.wakeup.sleep(100 * time.Millisecond)
@@ -319,48 +350,4 @@ func (c *claimer) exitIfEmpty() {
 func (c *claimer) onQueuesReplaced() {
 	c.queuesChanged = true
 	c.wakeup.wake()
-}
-
-// handleRejection works out which queues caused a claim to fail and backs off from those, so that
-// the other queues are unaffected.
-func (c *claimer) handleRejection(r *claimRequest, err error) {
-	state := sqlState(err)
-	if state == "" || state == sqlStateQueryCanceled || c.conn.pg == nil {
-		return
-	}
-	// A class 42 error means a missing queue or privilege. If none of the probes reproduces it, the
-	// problem has been fixed in the meantime and there is no need to back off.
-	if !c.findFailingQueues(r.queues, err) && !strings.HasPrefix(state, "42") {
-		for _, q := range r.queues {
-			c.backOff(q, err)
-		}
-	}
-}
-
-// findFailingQueues bisects the queues of a claim that failed with err, and backs off from those
-// that still fail on their own. It reports whether there were any.
-func (c *claimer) findFailingQueues(queues []*queueSlots, err error) (found bool) {
-	if len(queues) == 1 {
-		c.backOff(queues[0], err)
-		return true
-	}
-	half := len(queues) / 2
-	for _, part := range [][]*queueSlots{queues[:half], queues[half:]} {
-		if err := c.probe(part); sqlState(err) != "" && c.findFailingQueues(part, err) {
-			found = true
-		}
-	}
-	return found
-}
-
-// backOff excludes the queue from claims for one second, and logs the error if it is new.
-func (c *claimer) backOff(q *queueSlots, err error) {
-	problem := fmt.Sprintf("cannot claim jobs from queue %q: %s", q.name, describeError(err))
-	c.mu.Lock()
-	logged := q.lastError == problem
-	q.lastError, q.retryAt = problem, time.Now().Add(time.Second)
-	c.mu.Unlock()
-	if !logged {
-		c.log.Error(problem, "queue", q.name)
-	}
 }

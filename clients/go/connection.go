@@ -25,20 +25,33 @@ type connection struct {
 	closed    <-chan struct{}                            // closed when the worker exits
 	onConnect func(pg *pgconn.PgConn, pooled bool) error // optional hook to set up a new session
 
+	// isNeeded is an optional hook. It reports whether a late statement that was sent at this time
+	// must make way for a heartbeat.
+	isNeeded func(sentAt time.Time) bool
+
+	session                 // pg is nil while we are not connected
+	spare     *session      // the replacement for a session that has gone silent
 	backoff   time.Duration // delay before the next attempt
-	mutex     sync.Mutex    // protects pg, behindPooler, lastError and failedAt
-	pg        *pgconn.PgConn
-	lastError string    // why calls are failing; cleared on success
-	failedAt  time.Time // time of the most recent failure
+	mutex     sync.Mutex    // protects session, lastError and failedAt
+	lastError string        // why calls are failing; cleared on success
+	failedAt  time.Time     // time of the most recent failure
 
 	interrupted atomic.Bool // interrupt has closed the socket, so the next error is expected
 
 	sentAt             time.Time         // when the last statement was sent
 	hasWorked          bool              // a statement has succeeded since we last connected
-	behindPooler       bool              // each transaction may run in a different session
-	overridesIsolation bool              // the default isolation is stricter than READ COMMITTED
 	poolerDetected     bool              // an error revealed a pooler that the PID check missed
 	preparedStatements map[string]string // maps SQL text to prepared statement name
+}
+
+// session is an open connection, and what we have found out about it.
+type session struct {
+	pg       *pgconn.PgConn
+	activity *activityClock
+	// Each statement starts with this comment. Unlike a PID, it identifies us behind a pooler too.
+	tag                string
+	behindPooler       bool // each transaction may run in a different server session
+	overridesIsolation bool // the default isolation is stricter than READ COMMITTED
 }
 
 func newConnection(s *workerConfig, purpose string, closed <-chan struct{}) *connection {
@@ -88,22 +101,19 @@ func mayHaveCommitted(err error) bool {
 }
 
 // query runs a statement and calls onRow for each result row, with values in PostgreSQL's binary
-// format. If the server rejects the statement, the error is a *pgconn.PgError. After any other
-// error, including a timeout, the connection is closed, and the error wraps errMayHaveCommitted if
-// the statement's fate is unknown.
+// format. wait is how long the statement may block by design. See watch for what happens if the
+// response is late.
+//
+// If the server rejects the statement, the error is a *pgconn.PgError. After any other error, the
+// connection is closed, and the error wraps errMayHaveCommitted if the statement's fate is unknown.
 func (c *connection) query(
-	timeout time.Duration, sql string, args []queryParam, onRow func([][]byte),
+	wait time.Duration, sql string, args []queryParam, onRow func([][]byte),
 ) error {
 	if c.pg == nil {
 		if err := c.connect(); err != nil {
 			return err
 		}
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	// Allow an extra 100 ms after the timer fires. If this process was frozen past the timeout, the
-	// response may already be waiting in the socket.
-	defer time.AfterFunc(timeout, func() { time.AfterFunc(100*time.Millisecond, cancel) }).Stop()
 	values, formats := make([][]byte, len(args)), make([]int16, len(args))
 	for i, a := range args {
 		values[i], formats[i] = a.value, a.format
@@ -116,7 +126,9 @@ func (c *connection) query(
 		run = c.runReadCommitted
 	}
 	lastSentAt := c.sentAt
-	err := run(ctx, sql, values, formats, onRow)
+	err := c.runWatched(wait, func(ctx context.Context) error {
+		return run(ctx, sql, values, formats, onRow)
+	})
 	if err == nil {
 		c.hasWorked = true
 		c.recordSuccess()
@@ -128,7 +140,7 @@ func (c *connection) query(
 	}
 	timedOut := errors.Is(err, context.Canceled)
 	if timedOut {
-		err = errors.New("the server did not respond in time")
+		err = errNoResponse
 	}
 	changed := sessionChangedSQLStates.MatchString(sqlState(err))
 	c.poolerDetected = c.poolerDetected || changed
@@ -145,6 +157,29 @@ func (c *connection) query(
 			return fmt.Errorf("%w%.0w", err, errMayHaveCommitted)
 		}
 	}
+	return err
+}
+
+// runWatched calls run, and cancels its context if watch gives up on the response.
+func (c *connection) runWatched(wait time.Duration, run func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	sentAt, watched := time.Now(), make(chan *session, 1)
+	timer := time.AfterFunc(wait+responseTimeout, func() {
+		watched <- c.watch(ctx, sentAt)
+		cancel()
+	})
+	err := run(ctx)
+	if timer.Stop() {
+		return err
+	}
+	cancel()
+	if spare := <-watched; spare != nil && c.pg.IsClosed() {
+		c.spare = spare
+	} else if spare != nil { // the response came after all
+		closeSession(spare.pg)
+	}
+	c.backoff = max(c.backoff, minBackoff) // so that recordSuccess clears what watch has reported
 	return err
 }
 
@@ -170,8 +205,8 @@ func (c *connection) runReadCommitted(
 ) error {
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED", nil, nil, nil, nil)
-	batch.ExecParams(sql, values, nil, formats, []int16{1})
-	batch.ExecParams("COMMIT", nil, nil, nil, nil)
+	batch.ExecParams(c.tag+sql, values, nil, formats, []int16{1})
+	batch.ExecParams(c.tag+"COMMIT", nil, nil, nil, nil)
 	c.sentAt = time.Now()
 	results, err := c.pg.ExecBatch(ctx, &batch).ReadAll()
 	if err != nil {
@@ -195,12 +230,12 @@ func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	formats []int16) (*pgconn.ResultReader, error) {
 	if c.behindPooler || !statementsToPrepare.MatchString(sql) {
 		c.sentAt = time.Now()
-		return c.pg.ExecParams(ctx, sql, values, nil, formats, []int16{1}), nil
+		return c.pg.ExecParams(ctx, c.tag+sql, values, nil, formats, []int16{1}), nil
 	}
 	if c.preparedStatements[sql] == "" {
 		// Derive the name from the SQL, so that it refers to the same statement in every session.
 		name := fmt.Sprintf("jobq_%.8x", sha256.Sum256([]byte(sql)))
-		if _, err := c.pg.Prepare(ctx, name, sql, nil); err != nil {
+		if _, err := c.pg.Prepare(ctx, name, c.tag+sql, nil); err != nil {
 			return nil, err
 		}
 		c.preparedStatements[sql] = name
@@ -209,31 +244,23 @@ func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	return c.pg.ExecPrepared(ctx, c.preparedStatements[sql], values, formats, []int16{1}), nil
 }
 
-// inspectSession reports whether the connection goes through a pooler, and returns the default
-// isolation level. Most poolers give clients a fake process ID, which differs from the backend's.
-func (c *connection) inspectSession(pg *pgconn.PgConn) (pooled bool, isolation string, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
-	defer cancel()
-	const query = "SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
-	r := pg.ExecParams(ctx, query, nil, nil, nil, []int16{1}).Read()
-	if r.Err != nil {
-		return false, "", r.Err
-	}
-	return c.poolerDetected || decodeInt(r.Rows[0][0]) != int64(pg.PID()), string(r.Rows[0][1]), nil
-}
-
-// recordFailure increases the backoff, and logs the error unless it repeats the previous one. The
-// returned error has no SQLSTATE, so that callers don't mistake it for a rejected statement.
+// recordFailure increases the backoff, and reports the error. The returned error has no SQLSTATE,
+// so that callers don't mistake it for a rejected statement.
 func (c *connection) recordFailure(err error) error {
 	c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
 	if err != errLivenessUnsupported {
 		err = errors.New(describeError(err))
 	}
+	c.reportProblem(err)
+	return err
+}
+
+// reportProblem makes the worker unhealthy, and logs the error unless it repeats the previous one.
+func (c *connection) reportProblem(err error) {
 	problem := fmt.Sprintf("database is unavailable for %s, retrying: %v", c.purpose, err)
 	if c.setLastError(problem) {
 		c.log.Warn(problem)
 	}
-	return err
 }
 
 // recordSuccess resets the backoff, and logs the recovery if calls had been failing.
@@ -273,42 +300,81 @@ func (c *connection) waitBackoff() bool {
 	return !waitFor(c.closed, c.backoff/2+rand.N(c.backoff/2+1), nil)
 }
 
-// connect waits out the backoff and then tries each host once. It reloads the configuration on
-// every call to pick up changes to the password file. It returns errStopped if the worker has
-// exited.
-func (c *connection) connect() error {
-	if !c.waitBackoff() {
+// connect adopts the spare session, or else waits out the backoff and opens a new one. It returns
+// errStopped if the worker has exited.
+func (c *connection) connect() (err error) {
+	s := c.spare
+	if c.spare = nil; s == nil {
+		if !c.waitBackoff() {
+			return errStopped
+		}
+		if s, err = c.open(context.Background()); err != nil {
+			return c.recordFailure(err)
+		}
+	}
+	s.behindPooler = s.behindPooler || c.poolerDetected
+	if c.onConnect != nil {
+		if err := c.onConnect(s.pg, s.behindPooler); err != nil {
+			closeSession(s.pg)
+			return c.recordFailure(err)
+		}
+	}
+	if waitFor(c.closed, 0, nil) {
+		closeSession(s.pg)
 		return errStopped
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	c.preparedStatements, c.hasWorked = map[string]string{}, false
+	c.mutex.Lock()
+	c.session = *s
+	c.mutex.Unlock()
+	return nil
+}
+
+// open tries each host once. It reloads the configuration on every call to pick up changes to the
+// password file.
+func (c *connection) open(ctx context.Context) (*session, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	config, err := c.connConfig(ctx)
 	if err != nil {
-		return c.recordFailure(err)
+		return nil, err
 	}
-	config.DialFunc = withoutCancelRequests(config.DialFunc)
-	pg, err := pgconn.ConnectConfig(context.WithValue(ctx, connectingKey{}, true), &config.Config)
+	s := &session{
+		activity: &activityClock{createdAt: time.Now()},
+		tag:      fmt.Sprintf("/* %012x */ ", rand.Uint64N(1<<48)),
+	}
+	config.DialFunc = withoutCancelRequests(s.activity.observe(config.DialFunc))
+	s.pg, err = pgconn.ConnectConfig(context.WithValue(ctx, connectingKey{}, true), &config.Config)
 	if err != nil {
-		return c.recordFailure(err)
+		return nil, err
 	}
-	pooled, isolation, err := c.inspectSession(pg)
-	if err == nil && c.onConnect != nil {
-		err = c.onConnect(pg, pooled)
+	if err := s.inspect(ctx); err != nil {
+		closeSession(s.pg)
+		return nil, err
 	}
-	if err != nil {
-		_ = pg.Close(ctx)
-		return c.recordFailure(err)
+	return s, nil
+}
+
+// inspect sets behindPooler and overridesIsolation. Most poolers give clients a fake process ID,
+// which differs from the backend's.
+func (s *session) inspect(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	const query = "SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
+	r := s.pg.ExecParams(ctx, query, nil, nil, nil, []int16{1}).Read()
+	if r.Err != nil {
+		return r.Err
 	}
-	c.preparedStatements, c.hasWorked = map[string]string{}, false
-	c.overridesIsolation = isolation == "repeatable read" || isolation == "serializable"
-	if waitFor(c.closed, 0, nil) {
-		_ = pg.Close(ctx)
-		return errStopped
-	}
-	c.mutex.Lock()
-	c.pg, c.behindPooler = pg, pooled
-	c.mutex.Unlock()
+	isolation := string(r.Rows[0][1])
+	s.behindPooler = decodeInt(r.Rows[0][0]) != int64(s.pg.PID())
+	s.overridesIsolation = isolation == "repeatable read" || isolation == "serializable"
 	return nil
+}
+
+func closeSession(pg *pgconn.PgConn) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = pg.Close(ctx)
 }
 
 func (c *connection) connected() bool {
@@ -323,9 +389,15 @@ func (c *connection) close() {
 	c.pg = nil
 	c.mutex.Unlock()
 	if pg != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		_ = pg.Close(ctx)
+		closeSession(pg)
+	}
+}
+
+// shutDown closes the connection for good.
+func (c *connection) shutDown() {
+	c.close()
+	if c.spare != nil {
+		closeSession(c.spare.pg)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strconv"
 	"time"
 )
@@ -20,7 +19,7 @@ func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, e
 	if c.conn.behindPooler { // other clients may be waiting for the server connection
 		wait = min(wait, claimWait)
 	}
-	err = c.conn.query(wait+5*time.Second, "CALL jobq._wait($1, $2, $3, $4, NULL)",
+	err = c.conn.query(wait, "CALL jobq._wait($1, $2, $3, $4, NULL)",
 		[]queryParam{r.names(), textParam(formatInterval(wait)), c.groups, r.id.param()},
 		func(row [][]byte) { found = row[0] != nil })
 	return found, err
@@ -30,7 +29,7 @@ func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, e
 // adjacent in the result. If the claim fails but may have committed, it is added to lostClaims.
 func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err error) {
 	// Keep this statement short: behind a pooler, it is parsed and planned on every call.
-	err = c.conn.query(wait+5*time.Second,
+	err = c.conn.query(wait,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8, $9)",
 		[]queryParam{
 			r.names(), textParam(strconv.Itoa(r.maxJobs)), textParam(c.name),
@@ -52,15 +51,6 @@ func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err e
 		c.lostClaims.add(r.id)
 	}
 	return nil, err
-}
-
-// probe sends a claim for zero jobs, to find out whether the server rejects any of these queues.
-func (c *claimer) probe(queues []*queueSlots) error {
-	_, err := c.claim(&claimRequest{
-		id: newClaimID(), queues: queues, maxJobs: 1, queueLimits: make([]int, len(queues)),
-		groupBatchSizes: slices.Repeat([]int{1}, len(queues)),
-	}, 0)
-	return err
 }
 
 // parseClaim decodes a claim response, which is a JSON array containing the elapsed server time

@@ -30,7 +30,7 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *Job) bool {
 		return false
 	}
 	state, attempt, worker := JobState(""), 0, ""
-	err := c.query(5*time.Second, "SELECT state, attempt, worker FROM jobq.job(($1::bigint[])[1])",
+	err := c.query(0, "SELECT state, attempt, worker FROM jobq.job(($1::bigint[])[1])",
 		[]queryParam{bigintArrayParam(1, func(int) int64 { return job.ID })},
 		func(row [][]byte) {
 			state, attempt, worker = JobState(row[0]), int(decodeInt(row[1])), string(row[2])
@@ -63,7 +63,7 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *Job) bool {
 }
 
 func (c *connection) hasQueue(name string) (found bool) {
-	err := c.query(5*time.Second, "SELECT FROM jobq.queues WHERE queue = $1",
+	err := c.query(0, "SELECT FROM jobq.queues WHERE queue = $1",
 		[]queryParam{textParam(name)},
 		func([][]byte) { found = true })
 	return err == nil && found

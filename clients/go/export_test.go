@@ -8,16 +8,16 @@ func PreparedRuns(w *Worker, between string) (runs int64, err error) {
 	defer w.results.conn.close()
 	none := bigintArrayParam(0, nil)
 	for i := 0; i < 2 && err == nil; i++ {
-		err = w.results.conn.query(time.Minute, "SELECT jobq._complete_many($1, $2, NULL, 1)",
+		err = w.results.conn.query(0, "SELECT jobq._complete_many($1, $2, NULL, 1)",
 			[]queryParam{none, none}, nil)
 		if err == nil {
-			err = w.results.conn.query(time.Minute, between, nil, nil)
+			err = w.results.conn.query(0, between, nil, nil)
 		}
 	}
 	if err != nil {
 		return 0, err
 	}
-	err = w.results.conn.query(time.Minute,
+	err = w.results.conn.query(0,
 		"SELECT generic_plans + custom_plans FROM pg_prepared_statements",
 		nil, func(row [][]byte) { runs = decodeInt(row[0]) })
 	return runs, err
@@ -34,7 +34,7 @@ func GenericPlans(w *Worker) (plans int64, err error) {
 			return 0, err
 		}
 	}
-	err = w.results.conn.query(time.Minute, "SELECT generic_plans FROM pg_prepared_statements",
+	err = w.results.conn.query(0, "SELECT generic_plans FROM pg_prepared_statements",
 		nil, func(row [][]byte) { plans = decodeInt(row[0]) })
 	return plans, err
 }

@@ -210,7 +210,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			}
 		}
 		if !job.deadline.IsZero() && job.slots != nil {
-			defer w.runner.startPoolTimer(job).Stop()
+			defer job.runner.startPoolTimer(job).Stop()
 		}
 		for attempt := 1; ; attempt++ {
 			value, err := runOnce(ctx, payload, job)
@@ -225,9 +225,8 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			}
 			stoppedWorker := pool.source != nil && isClosedPool(err)
 			if job.slots != nil && !job.startedInTx && !stoppedWorker &&
-				w.runner.releaseWithoutTransaction(job, describeError(err)) {
-				// Keep the slot, since the next job would fail too.
-				waitFor(w.state.stopRequested, poolRetryDelay, nil)
+				job.runner.releaseWithoutTransaction(job, err) {
+				waitFor(job.runner.state.stopRequested, slotRest, nil)
 			}
 			return value, err
 		}

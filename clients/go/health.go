@@ -56,7 +56,7 @@ func (w *Worker) Health() Health {
 	for _, q := range w.runner.stuckQueues {
 		problems = append(problems, fmt.Sprintf("all slots for queue %q are stuck", q.name))
 	}
-	usable := len(problems) == 0
+	usable := len(problems) == 0 && !slices.ContainsFunc(w.slots.queues, (*queueSlots).keepsFailing)
 	h := Health{
 		Worker: w.config.name, Connected: connected, Stopping: w.state.stopping,
 		Lost: w.leases.lostLeases, Unknown: []string{},

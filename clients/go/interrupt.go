@@ -35,7 +35,9 @@ func (c *claimer) finishWait() {
 	if c.wait == nil {
 		return
 	}
-	c.idle = c.idle && c.wait.interruptedAt.IsZero()
+	if c.mode == modeIdle && !c.wait.interruptedAt.IsZero() {
+		c.mode = modeClaiming
+	}
 	c.results.interruptWait(0)
 	close(c.wait.done)
 	c.wait = nil
@@ -98,7 +100,7 @@ func (r *resultWriter) restoreInterrupt(id claimID) {
 func (r *resultWriter) sendInterrupt() {
 	if id := r.takeInterrupt(); id != 0 {
 		_ = r.retryWhileUnavailable(func() error {
-			return r.query(0, "SELECT jobq._interrupt_wait($1)", []queryParam{id.param()}, nil)
+			return r.conn.query(0, "SELECT jobq._interrupt_wait($1)", []queryParam{id.param()}, nil)
 		})
 	}
 }

@@ -72,6 +72,22 @@ func (l *leaseTracker) heartbeatDue() time.Time {
 	return l.nextHeartbeatAt
 }
 
+// renewalBecameOverdue reports whether the first lease has become half over since this time. A
+// statement that was sent after that moment is the heartbeat that we made way for, and may take its
+// time.
+func (l *leaseTracker) renewalBecameOverdue(since time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var first time.Time
+	for job := range l.all() {
+		halfway := job.leaseExpiresAt.Add(-job.leaseDuration / 2)
+		if job.holdsLease() && (first.IsZero() || halfway.Before(first)) {
+			first = halfway
+		}
+	}
+	return since.Before(first) && !time.Now().Before(first)
+}
+
 // requestHeartbeat makes a heartbeat due immediately.
 func (l *leaseTracker) requestHeartbeat() {
 	l.mu.Lock()
@@ -220,7 +236,7 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 		return
 	}
 	responses := map[int]operationResponse{}
-	err := conn.query(5*time.Second,
+	err := conn.query(0,
 		`SELECT n, status FROM jobq.extend_many($1, $2) WITH ORDINALITY e(job, status, n)
 		WHERE status <> 'ok'`,
 		[]queryParam{

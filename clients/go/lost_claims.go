@@ -77,7 +77,7 @@ func (l *lostClaims) undo() error {
 
 // undoOne returns false if the claim is still running.
 func (l *lostClaims) undoOne(id claimID) (done bool, err error) {
-	err = l.conn.query(5*time.Second, "SELECT jobq._undo_claim($1)", []queryParam{id.param()},
+	err = l.conn.query(0, "SELECT jobq._undo_claim($1)", []queryParam{id.param()},
 		func(row [][]byte) { done = row[0][0] != 0 })
 	if err != nil && classifyError(err) == classRejected {
 		l.log.Error("could not release the jobs of a claim whose response was lost: " +

@@ -62,6 +62,7 @@ type operation struct {
 	reply       chan operationResponse // nil unless a handler is waiting for the response
 	logFailure  func()                 // if set, logs the failure once the server responds
 
+	noTransaction     bool // for actionRelease: the job could not get its transaction
 	transientFailures int
 }
 
@@ -118,6 +119,9 @@ var (
 		}
 		return ""
 	})
+	noTransactionColumn = newColumnEncoder(func(o *operation) string {
+		return strconv.FormatBool(o.noTransaction)
+	})
 )
 
 // newColumnEncoder returns an encoder for a text[] parameter. Empty strings are sent as NULL.
@@ -157,13 +161,14 @@ var actionStatements = [...]struct {
 		FROM ` + unnestSQL("q", "d", "group_key"),
 		[]columnEncoder{queueColumn, delayColumn, textColumn}},
 	actionRelease: {`SELECT positions[i], status, NULL
-		FROM (SELECT why, d, array_agg(j) AS jobs, array_agg(t) AS tokens, array_agg(n) AS positions
-			FROM ` + unnestSQL("why", "d") + `
-			GROUP BY why, d ORDER BY min(n)) alike,
-			jobq.release_many(jobs, tokens, coalesce(d, '0')::interval, why)
-				WITH ORDINALITY r(job_id, status, i)
+		FROM (SELECT why, d, no_tx, array_agg(j) AS jobs, array_agg(t) AS tokens,
+				array_agg(n) AS positions
+			FROM ` + unnestSQL("why", "d", "no_tx") + `
+			GROUP BY why, d, no_tx ORDER BY min(n)) alike,
+			jobq.release_many(jobs, tokens, coalesce(d, '0')::interval, why,
+				no_transaction => no_tx::boolean) WITH ORDINALITY r(job_id, status, i)
 		WHERE status <> 'ok'`,
-		[]columnEncoder{textColumn, delayColumn}},
+		[]columnEncoder{textColumn, delayColumn, noTransactionColumn}},
 	actionReleaseUnhandled: {`SELECT n, status, NULL
 		FROM jobq.release_many($1, $2, ($3::text[])[1]::interval, no_handler => true)
 			WITH ORDINALITY r(j, status, n)
@@ -225,7 +230,7 @@ func (r *resultWriter) execute(
 		statement.sql = fmt.Sprintf(`SELECT * FROM (%s) limited
 			WHERE (SELECT set_config('lock_timeout', $%d, true)) <> ''`, statement.sql, len(args))
 	}
-	err = r.query(lockTimeout, statement.sql, args, func(row [][]byte) {
+	err = r.conn.query(lockTimeout, statement.sql, args, func(row [][]byte) {
 		if ops[0].action != actionComplete {
 			i := int(decodeInt(row[0])) - 1
 			responses[i] = operationResponse{status: string(row[1]), value: bytes.Clone(row[2])}

@@ -37,14 +37,14 @@ func (r *workerReporter) invalidate() { r.sentAt = time.Time{} }
 
 func (r *workerReporter) sendAlive() {
 	r.sentAt = time.Now()
-	r.send(false, 5*time.Second)
+	r.send(false)
 }
 
-func (r *workerReporter) sendStopped() { r.send(true, time.Second) }
+func (r *workerReporter) sendStopped() { r.send(true) }
 
 // send calls jobq.report_worker. It ignores errors, because the next claim will hit the same
 // problem.
-func (r *workerReporter) send(stopped bool, timeout time.Duration) {
+func (r *workerReporter) send(stopped bool) {
 	names, slots := r.slots.list()
 	args := []queryParam{
 		textParam(r.name),
@@ -55,5 +55,5 @@ func (r *workerReporter) send(stopped bool, timeout time.Duration) {
 		textParam(formatInterval(time.Since(r.startedAt))),
 		textParam(fmt.Sprint(stopped)),
 	}
-	_ = r.conn.query(timeout, reportWorkerSQL, args, nil)
+	_ = r.conn.query(0, reportWorkerSQL, args, nil)
 }

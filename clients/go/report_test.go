@@ -21,7 +21,7 @@ func TestWorkerReportsStopAfterAbandoningWait(t *testing.T) {
 	const listed = "SELECT count(*) FROM jobq.workers WHERE queue = $1"
 	stop := start(t, worker(t, jobq.Queues{name: 1}, jobq.Name("abandons")))
 	untilValue(t, "1", `SELECT count(*) FROM pg_stat_activity
-		WHERE application_name = 'jobq abandons' AND query LIKE 'CALL jobq._wait(%'`)
+		WHERE application_name = 'jobq abandons' AND query LIKE '/*%CALL jobq._wait(%'`)
 	untilValue(t, "1", listed, name)
 	stop()
 	equal(t, "rows in jobq.workers", value(t, listed, name), "0")

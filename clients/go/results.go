@@ -16,14 +16,6 @@ const (
 	maxTransientFailures = 5           // per operation; outcomes are retried without limit
 )
 
-// Replace a silent connection before the finished jobs time out. While the server is slow, wait
-// longer, or we would keep resending statements that it is still working on.
-const (
-	responseTimeout     = 5 * time.Second
-	slowResponseTimeout = 30 * time.Second
-	slowResponse        = 2500 * time.Millisecond
-)
-
 // resultWriter runs the results loop, which uses one of the worker's two connections to write
 // outcomes, steps and all other operations in batches.
 type resultWriter struct {
@@ -38,7 +30,6 @@ type resultWriter struct {
 	postponed *postponedOperations
 	// When the jobs that we last released for lack of a handler become ready again.
 	unhandledRetryAt time.Time
-	isServerSlow     bool // the last statement took longer than slowResponse
 
 	// Protected by mu.
 	workReady     *sync.Cond   // signaled when the loop has something to do
@@ -82,7 +73,7 @@ func (r *resultWriter) drain() (hasWork bool) {
 // run is the results loop. Operations that arrive during one round are sent in the next, so latency
 // is low under light load, and batches grow under heavy load.
 func (r *resultWriter) run() {
-	defer r.conn.close()
+	defer r.conn.shutDown()
 	for released := false; ; {
 		r.mu.Lock()
 		if released && r.postponed.isEmpty() && len(r.pending) == 0 {
@@ -165,7 +156,7 @@ func (r *resultWriter) releaseRunning(jobs []*Job, lockTimeout string) {
 	if len(jobs) == 0 {
 		return
 	}
-	err := r.conn.query(5*time.Second, `SELECT set_config('lock_timeout', $4, true), (SELECT count(*)
+	err := r.conn.query(0, `SELECT set_config('lock_timeout', $4, true), (SELECT count(*)
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) x(j, t, d), jobq.release_many(ARRAY[j],
 			ARRAY[t], d::interval, 'the worker shut down while the handler was still running'))`,
 		[]queryParam{
@@ -224,19 +215,6 @@ func (r *resultWriter) retryWhileUnavailable(send func() error) error {
 			}
 		}
 	}
-}
-
-// query runs a statement that may wait up to lockTimeout for a lock.
-func (r *resultWriter) query(
-	lockTimeout time.Duration, sql string, args []queryParam, onRow func([][]byte),
-) error {
-	timeout, start := responseTimeout, time.Now()
-	if r.isServerSlow {
-		timeout = slowResponseTimeout
-	}
-	err := r.conn.query(timeout+lockTimeout, sql, args, onRow)
-	r.isServerSlow = time.Since(start) > slowResponse+lockTimeout
-	return err
 }
 
 // recoverBatch bisects a failed batch to isolate the offending operation, which it then postpones,

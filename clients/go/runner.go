@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	maxUnhandledNames = 100         // maximum number of unknown job names to track and log
-	poolRetryDelay    = time.Second // how long a job keeps its slot after a pool error
+	maxUnhandledNames = 100                    // maximum number of unknown job names to track and log
+	slotRest          = 100 * time.Millisecond // how long a slot stays unused after a pool error
+	poolLogInterval   = time.Second            // explain_job shows the errors that we don't log
 )
 
 var errNotStarted = errors.New("the handler was never started")
@@ -30,10 +31,13 @@ type jobRunner struct {
 
 	baseCtx context.Context // the parent of all job contexts; set by Run, and never cancelled
 
+	stopsWithoutTransaction bool // stop the worker if a job cannot get its transaction
+
 	handlers       handlerRegistry
 	bulkHandlers   map[*handler]*bulkHandler
-	unhandledNames map[string]bool  // job names that have no handler
-	stuckQueues    []*queueSlots    // queues whose slots are all stuck
+	unhandledNames map[string]bool // job names that have no handler
+	stuckQueues    []*queueSlots   // queues whose slots are all stuck
+	nextPoolLogAt  time.Time
 	busySlots      sync.WaitGroup   // slots in use
 	idleGoroutines chan *queueSlots // idle goroutines wait here for a slot
 }
@@ -286,31 +290,39 @@ func (r *jobRunner) releaseRest(first *Job) {
 func (r *jobRunner) startPoolTimer(job *Job) *time.Timer {
 	return time.AfterFunc(time.Until(job.deadline)/2, func() {
 		r.releaseWithoutTransaction(job,
-			"the pool had no free connection within half of the job's timeout")
+			errors.New("the pool had no free connection within half of the job's timeout"))
 	})
 }
 
 // releaseWithoutTransaction releases a job that didn't get its transaction, unless its handler has
-// started or it was aborted. It reports whether the job has been released.
-func (r *jobRunner) releaseWithoutTransaction(job *Job, reason string) bool {
+// started or it was aborted. It reports whether the job's slot should rest.
+func (r *jobRunner) releaseWithoutTransaction(job *Job, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if job.startedInTx || job.isOver() || !job.canAbort() {
-		return job.isOver() && job.outcome == RunReleased
+		return false
 	}
+	reason := describeError(err)
 	text := "could not begin its transaction: " + reason
-	job.log(r.log.Warn, "was released because it "+text)
-	job.slots.recordPoolError(reason)
+	if now := time.Now(); now.After(r.nextPoolLogAt) {
+		r.nextPoolLogAt = now.Add(poolLogInterval)
+		job.log(r.log.Warn, "was released because it "+text)
+	}
 	job.abort(AbortStop) // don't start the handler if a connection becomes free later
 	job.sendUpdates(true)
 	job.end(RunReleased)
 	r.limits.discountJob(job)
-	r.results.add(&operation{job: job, action: actionRelease, text: joinTruncated(text)})
+	r.results.add(&operation{
+		job: job, action: actionRelease, text: joinTruncated(text), noTransaction: true,
+	})
 	if job.nextInGroup != nil {
 		r.releaseRest(job.nextInGroup)
 		job.nextInGroup = nil
 	}
-	return true
+	if r.stopsWithoutTransaction {
+		r.state.fail(fmt.Errorf("jobq: %s could not begin its transaction: %w", job, err))
+	}
+	return job.slots.recordTransactionError(job.ID, reason)
 }
 
 // releaseWaiting releases the queue's claimed jobs that have not started. The caller must hold mu.

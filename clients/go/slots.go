@@ -18,7 +18,19 @@ const (
 
 const minClaimWait = 20 * time.Millisecond // lower bound for timeUntilFreeSlot
 
-const poolErrorTTL = 10 * time.Second // how long Health reports a pool error
+// How long to skip a queue after a failed claim.
+const (
+	minPause = time.Second
+	maxPause = 10 * time.Second
+)
+
+const (
+	poolErrorTTL = 30 * time.Second // exceeds the server's delay for a job without a transaction
+	// How long different jobs must have gone without a transaction before their slots rest, and
+	// before Health reports it.
+	restAfter      = time.Second
+	poolErrorAfter = 5 * time.Second
+)
 
 // slotManager tracks a worker's queues, and how many more jobs each of them can accept.
 type slotManager struct {
@@ -103,12 +115,14 @@ type queueSlots struct {
 	wasFull     bool          // the latest claim or wait left the queue out for lack of capacity
 	lastError   string        // why the server is rejecting claims for this queue
 	retryAt     time.Time     // when to retry after a rejected claim
+	lastPause   time.Duration // 0 unless the last claim was rejected
 
 	crashUsesAttempt bool // true of the latest job, so probably of the next ones too
-	// Why a job last failed to get its transaction, and when. A success doesn't clear the error,
-	// because a pool that is a few connections short serves most jobs.
-	poolError   string
-	poolErrorAt time.Time
+
+	poolError         string // why jobs are failing to get their transactions
+	poolErrorAt       time.Time
+	lastTransactionAt time.Time
+	lastFailedJob     int64 // 0 if the last job got its transaction
 
 	chunkSize        int                // jobs per slot, or 0 if the queue has no bulk handler
 	openChunks       map[*jobChunk]bool // chunks that hold a slot and are still filling
@@ -126,10 +140,35 @@ func (q *queueSlots) problem() string {
 	return q.lastError
 }
 
-// recordPoolError records that a job could not get its transaction.
-func (q *queueSlots) recordPoolError(reason string) {
-	q.poolError = fmt.Sprintf("cannot begin transactions for queue %q: %s", q.name, reason)
-	q.poolErrorAt = time.Now()
+// keepsFailing reports whether claims have been failing for so long that the pause has stopped
+// growing.
+func (q *queueSlots) keepsFailing() bool { return q.lastPause == maxPause }
+
+func (q *queueSlots) recordClaim() { q.lastError, q.lastPause = "", 0 }
+
+// pause skips the queue after a failed claim, for twice as long each time.
+func (q *queueSlots) pause(now time.Time) {
+	q.lastPause = min(max(2*q.lastPause, minPause), maxPause)
+	q.retryAt = now.Add(q.lastPause)
+}
+
+func (q *queueSlots) recordTransaction() {
+	q.lastFailedJob, q.poolError, q.lastTransactionAt = 0, "", time.Now()
+}
+
+// recordTransactionError records that a job could not get its transaction, and reports whether its
+// slot should rest.
+//
+// One job may be at fault itself, but if different jobs fail in a row, we suspect the pool. The
+// rest is short, because they could also be the jobs of one deleted tenant.
+func (q *queueSlots) recordTransactionError(jobID int64, reason string) bool {
+	isStreak := q.lastFailedJob != 0 && q.lastFailedJob != jobID
+	q.lastFailedJob = jobID
+	if isStreak && time.Since(q.lastTransactionAt) > poolErrorAfter {
+		q.poolError = fmt.Sprintf("cannot begin transactions for queue %q: %s", q.name, reason)
+		q.poolErrorAt = time.Now()
+	}
+	return isStreak && time.Since(q.lastTransactionAt) > restAfter
 }
 
 // maxWaiting returns how many claimed jobs may wait for a slot.

@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,8 +52,8 @@ func (f errorCapturingLogger) Warn(message string, args ...any) {
 // jobq.test_reset(), which also deletes all jobs.
 //
 // It returns the first handler error as a [*HandlerError], not counting [RetryIn] and [Discard].
-// Ignore that error when you test retries. It also fails if jobs are still running after 60
-// seconds.
+// Ignore that error when you test retries. It also fails if a job cannot get its transaction, or if
+// jobs are still running after 60 seconds.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	names, _ := w.slots.list()
 	config, err := w.config.connConfig(ctx)
@@ -76,9 +77,9 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	// A worker can only be run once, so use a clone with the same handlers.
 	log := errorCapturingLogger{w.config.log, make(chan error, 1)}
 	clone := NewWorker(w.config.configSource, w.slots.concurrency(), Name(w.config.name), Log(log))
-	clone.runner.handlers = w.runner.handlers
-	done := make(chan error, 1)
-	go func() { done <- clone.Run(ctx) }()
+	clone.runner.handlers, clone.runner.stopsWithoutTransaction = w.runner.handlers, true
+	var runErr error
+	done := runInBackground(func() { runErr = clone.Run(ctx) })
 	defer func() { clone.Stop(); <-done }()
 
 	const createQueuesSQL = `SELECT jobq.create_queue(q, on_conflict => 'keep')
@@ -98,6 +99,10 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 			return withHint(err)
 		}
 		health := clone.Health()
+		if health.Stopping {
+			<-done
+			return cmp.Or(runErr, ctx.Err())
+		}
 		// Jobs with no handler would be claimed and released forever.
 		if until != nil && len(health.Unknown) > 0 {
 			return fmt.Errorf("jobq: no handler for jobs named %s",

@@ -78,6 +78,7 @@ func (j *Job) enterTransaction(tx *jobTransaction) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.slots != nil { // the test helpers do not track leases
+		j.slots.recordTransaction()
 		j.runner.leases.abortIfExpired(j, time.Now())
 	}
 	if err := j.errIfStopped(); err != nil {

@@ -123,6 +123,16 @@ func TestStepCannotWriteAfterItsTransaction(t *testing.T) {
 	checkOutcome(t, kind, "late", "completed 2 1")
 }
 
+func TestRunAllReturnsTheErrorOfAJobWithoutTransaction(t *testing.T) {
+	kind := jobq.Define[int]("bill", queue(t, ""))
+	w := worker(t, jobq.Queues{t.Name(): 1})
+	refuse := func(context.Context, func(pgx.Tx, jobq.DB) error) error { return errBusy }
+	jobq.HandleIn(w, kind, refuse,
+		func(context.Context, int, *jobq.Job, pgx.Tx) (any, error) { return nil, nil })
+	must(kind.Enqueue(ctx, pool, 0))
+	equal(t, "RunAll() returns that error", errors.Is(w.RunAll(ctx, 0), errBusy), true)
+}
+
 // The begin function first fails, then ignores its context until the job has been released, and
 // finally works.
 func TestJobWithoutTransactionIsReleased(t *testing.T) {
@@ -138,7 +148,7 @@ func TestJobWithoutTransactionIsReleased(t *testing.T) {
 			_ = closed.Close()
 			return closed.Ping()
 		case 2:
-			equal(t, "Health().Healthy after a pool error", w.Health().Healthy, false)
+			equal(t, "Health().Healthy after one job's pool error", w.Health().Healthy, true)
 			untilValue(t, "ready", "SELECT state FROM jobq.job($1)", id)
 		}
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(tx, tx) })

@@ -543,7 +543,7 @@ func TestIdleWorkerWakesAndStopsPromptly(t *testing.T) {
 	w := worker(t, jobq.Queues{name: 1}, jobq.Name("long idle"))
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 	stop := start(t, w)
-	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq long idle' AND query LIKE 'CALL jobq._wait(%' AND state = 'active'")
+	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq long idle' AND query LIKE '/*%CALL jobq._wait(%' AND state = 'active'")
 	_, _ = kind.Enqueue(ctx, pool, 1)
 	untilValue(t, "3", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
 	equal(t, "a new job wakes the idle worker promptly",

@@ -615,6 +615,10 @@ func startWorker(c command) error {
 		jobq.HandleMany(worker, define[payload]("many", "q"), size, wait, playChunk)
 	}
 	jobq.HandleTx(worker, define[payload]("tx", ""), pool, play)
+	refuse := func(context.Context, func(pgx.Tx, jobq.DB) error) error {
+		return errors.New("no such tenant")
+	}
+	jobq.HandleIn(worker, define[payload]("refused", ""), refuse, play)
 	if port, ok := c.Options["health"].(float64); ok {
 		go func() { must(http.ListenAndServe(fmt.Sprintf("127.0.0.1:%d", int(port)), worker)) }()
 	}
