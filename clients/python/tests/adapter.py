@@ -297,6 +297,13 @@ async def tx(actions: list[dict[str, Any]], job: jobq.Job, db: Any) -> Any:
     return await play(actions, job, db)
 
 
+def refuse() -> Any:
+    raise LookupError("no such tenant")
+
+
+refused = jobq.job(queue="unused", name="refused", tx=refuse)(tx.function)
+
+
 def only_arrays(payload: Any) -> Any:
     if not isinstance(payload, list):
         raise TypeError("the payload is not an array")
@@ -323,7 +330,7 @@ async def many(payloads: list[list[dict[str, Any]]], jobs: list[jobq.Job]) -> An
     return outcomes
 
 
-JOBS = {"do": do, "tx": tx, "strict": strict}
+JOBS = {"do": do, "tx": tx, "refused": refused, "strict": strict}
 
 
 # Middleware

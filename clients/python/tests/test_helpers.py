@@ -16,6 +16,18 @@ import jobq
 from jobq.testing import enqueued, run_all, run_all_async
 
 
+def test_run_all_raises_the_error_of_a_job_that_cannot_get_its_transaction(db, queue):
+    def begin():
+        raise LookupError("no such tenant")
+
+    @jobq.job(queue=queue, tx=begin)
+    def bill(payload, job, tx): ...
+
+    bill.enqueue(db, None)
+    with pytest.raises(LookupError, match="no such tenant"):
+        run_all("", [bill], ignore_errors=True)
+
+
 def test_perform_supports_steps_signals_and_transactions(db, queue):
     @jobq.job(queue=queue)
     async def order(payload, job):

@@ -18,8 +18,8 @@ def test_statements_use_read_committed_even_after_errors(queue):
         ("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)", ConnectionLost),
     ]:
         with pytest.raises(error):
-            connection.query(failing, timeout=60)
-        levels = connection.query(LEVELS, "default_transaction_isolation", timeout=60)
+            connection.query(failing)
+        levels = connection.query(LEVELS, "default_transaction_isolation")
         assert levels == [("read committed", "serializable")]
     assert dequeue.wait_for_job(connection, [queue], 1, None, "1", lambda: False)
     connection.close()

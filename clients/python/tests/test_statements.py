@@ -23,7 +23,7 @@ def test_batches_reuse_one_plan_across_lock_timeouts(db, queue):
     with contextlib.closing(Connection("", "results")) as connection:
         for n in range(10):
             send_batch(connection, [Operation(Action.STEP, run, (f"step {n}", "1"))], 1000 + n, 60)
-        plans = connection.query("SELECT generic_plans FROM pg_prepared_statements", timeout=60)
+        plans = connection.query("SELECT generic_plans FROM pg_prepared_statements")
     db.execute("SELECT jobq.complete(%s, %s)", [job, token])
     assert plans == [("5",)]  # PostgreSQL always tries five custom plans first
 

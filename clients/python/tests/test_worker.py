@@ -795,7 +795,7 @@ def test_worker_runs_jobs_in_polling_mode(db, queue, jobs):
 
 def test_statements_are_prepared_after_reconnecting_but_not_behind_a_pooler():
     connection = Connection("", "claims")
-    query = functools.partial(connection.query, timeout=60)
+    query = connection.query
 
     def complete(ids):
         query("SELECT jobq._complete_many($1, $2, $3, 1)", ids, "{}", None)

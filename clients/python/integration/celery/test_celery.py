@@ -782,6 +782,18 @@ def test_one_attempt_tasks_are_not_prefetched_beyond_the_prefetch_count():
     assert unclaimed == [(100,)]
 
 
+def test_dropped_queue_does_not_stop_the_others():
+    received = []
+    queues = [kombu.Queue(name, routing_key=name) for name in ("dropped", "kept")]
+    with kombu.Connection(URL) as connection:
+        with connection.Consumer(queues, on_message=received.append, no_ack=True):
+            sql("SELECT jobq.drop_queue('dropped')")
+            for number in range(2):  # the first could go to a claim that was already waiting
+                connection.Producer().publish(number, routing_key="kept")
+                connection.drain_events(timeout=30)
+    assert [message.payload for message in received] == [0, 1]
+
+
 @pytest.mark.parametrize("consuming", [True, False])
 def test_claim_whose_response_is_lost_is_undone(monkeypatch, consuming):
     name, receive, lost = f"lost-{consuming}", Connection.receive, []
@@ -840,7 +852,7 @@ def test_closed_idle_connections_are_replaced_silently(caplog):
     with kombu.Connection(url) as connection, connection.SimpleQueue("proxied") as queue:
         queue.put(1)
         queue.get(timeout=LIMIT).ack()
-        until(lambda: sql(completed) == [(1,)] and sql(f"SELECT 1 {sessions} AND query ~ '^CALL'"))
+        until(lambda: sql(completed) == [(1,)] and sql(f"SELECT 1 {sessions} AND query ~ 'CALL'"))
         sql(f"SELECT pg_terminate_backend(pid, 60000) {sessions}")
         queue.put(2)
         queue.get(timeout=LIMIT).ack()

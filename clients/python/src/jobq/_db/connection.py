@@ -1,19 +1,22 @@
 """A worker connection that calls libpq directly, with text parameters and results.
 
-This is much cheaper than a cursor, and gives every call a deadline. psycopg would wait forever for
-a response after a network failure.
+This is much cheaper than a cursor, and lets us notice a connection that has gone silent. psycopg
+would wait forever for a response after a network failure.
 """
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import hashlib
 import logging
 import os
 import random
+import secrets
 import select
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import psycopg
@@ -74,9 +77,21 @@ _CONNINFO_ENV_VARS = {
 _STATEMENTS_TO_PREPARE = ("SELECT jobq._", "SELECT * FROM (", "CALL ")
 
 _SESSION_INFO_SQL = b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
+# A backend that waits for its client may be stuck on a dead connection, so it doesn't count.
+# Only the login role can see its statements, so undo any SET ROLE for this query.
+_IS_RUNNING_SQL = (
+    "SELECT 1 FROM pg_stat_activity WHERE starts_with(query, $1)"
+    " AND state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'"
+    " AND (SELECT set_config('role', 'none', true)) <> ''"
+)
 
-MIN_BACKOFF = 0.05  # seconds
+RESPONSE_TIMEOUT = 5.0  # a response is late after this many seconds of silence
+# How long to wait for a late response if the server can't be asked about it.
+UNCONFIRMED_TIMEOUT = 30.0
+TIMEOUT_GRACE = 0.1  # extra time for a response that was sent while we were asking about it
+MIN_BACKOFF = 0.05
 MAX_BACKOFF = 0.5
+_NO_RESPONSE = "the server did not respond in time"
 
 
 class ConnectionLost(Exception):
@@ -108,7 +123,9 @@ def _parse_conninfo(text: str) -> dict[str, Any]:
         ) from None
 
 
-def _send_read_committed(pg: PGconn, send: Callable[..., None], *arguments: object) -> None:
+def _send_read_committed(
+    pg: PGconn, tag: str, send: Callable[..., None], *arguments: object
+) -> None:
     """Sends a statement in its own READ COMMITTED transaction, in one round trip.
 
     Claims require this isolation level, and a SET would leak to a pooler's other clients.
@@ -116,7 +133,7 @@ def _send_read_committed(pg: PGconn, send: Callable[..., None], *arguments: obje
     pg.enter_pipeline_mode()
     pg.send_query_params(b"BEGIN ISOLATION LEVEL READ COMMITTED", None)
     send(*arguments)
-    pg.send_query_params(b"COMMIT", None)
+    pg.send_query_params(f"{tag}COMMIT".encode(), None)
     pg.pipeline_sync()
 
 
@@ -126,9 +143,13 @@ class Connection:
         self._url = url
         self._purpose = purpose
         self._connection: psycopg.Connection | None = None
+        self._spare: psycopg.Connection | None = None  # replaces a connection that has gone silent
         self._socket = -1
+        # Each statement starts with this comment. Unlike a PID, it works behind a pooler too.
+        self._tag = ""
         self._sql = ""  # the statement in flight
-        self._deadline = 0.0  # when the statement in flight times out
+        self._deadline = 0.0  # when its response is late
+        self._is_watched = False  # ask the server before giving up on it
         self._rows: Rows = []  # rows received so far
         self._server_error: ServerError | None = None
         self._backoff = 0.0
@@ -143,6 +164,9 @@ class Connection:
         self.overrides_isolation = False  # the session default is stricter than READ COMMITTED
         # Whether the server should release our group leases as soon as this session disconnects.
         self.session_liveness = False
+        # Returns whether a late statement that was sent at this time must make way for a heartbeat.
+        self.is_needed: Callable[[float], bool] = lambda sent_at: False
+        self.is_closing: Callable[[], bool] = lambda: False  # don't wait for a late response
         # Set if a prepared statement error reveals a pooler that _connect() failed to detect.
         self._pooler_detected = False
         # Maps SQL text to the name of its prepared statement in this session.
@@ -152,7 +176,7 @@ class Connection:
     def connected(self) -> bool:
         return self._connection is not None
 
-    def _connect(self) -> psycopg.Connection:
+    def _open(self) -> psycopg.Connection:
         try:
             url_options = _parse_conninfo(conninfo(self._url))
             options: dict[str, Any] = {
@@ -162,17 +186,21 @@ class Connection:
             if self._worker is not None:
                 options["fallback_application_name"] = f"jobq {self._worker}"
             options |= url_options | {"client_encoding": "utf8"}
-            connection = psycopg.connect(autocommit=True, **options)
+            return psycopg.connect(autocommit=True, **options)
         except psycopg.OperationalError as error:
             raise ConnectionLost(f"{str(error).strip()}\nHINT: {CONNECTION_HINT}") from None
         except Exception as error:  # includes errors from the URL callback
             raise ConnectionLost(str(error).strip() or repr(error)) from None
+
+    def _connect(self) -> psycopg.Connection:
+        connection = self._spare or self._open()
         self.behind_pooler = True  # assume a pooler until we have checked
-        self._connection = connection
+        self._connection, self._spare = connection, None
+        self._tag, self._is_watched = f"/* {secrets.token_hex(6)} */ ", False
         self._socket = connection.fileno()
         self._prepared_statements = {}
         try:
-            self._start_statement(5, connection.pgconn.send_query, _SESSION_INFO_SQL)
+            self._start_statement(RESPONSE_TIMEOUT, connection.pgconn.send_query, _SESSION_INFO_SQL)
             pid, isolation = self._wait_for_rows(self._read)[0]
             self.overrides_isolation = isolation in ("repeatable read", "serializable")
             # Most poolers report a fake backend PID to their clients.
@@ -184,7 +212,9 @@ class Connection:
                 )
             elif self.session_liveness:
                 self._start_statement(
-                    5, connection.pgconn.send_query, b"SET jobq.session_liveness = on"
+                    RESPONSE_TIMEOUT,
+                    connection.pgconn.send_query,
+                    b"SET jobq.session_liveness = on",
                 )
                 self._wait_for_rows(self._read)
         except ServerError as error:
@@ -192,43 +222,54 @@ class Connection:
         return connection
 
     def close(self) -> None:
-        connection, self._connection, self._has_worked = self._connection, None, False
-        if connection is not None:
+        for connection in filter(None, [self._connection, self._spare]):
             with contextlib.suppress(Exception):
                 connection.close()
+        self._connection, self._spare, self._has_worked = None, None, False
 
-    def query(self, sql: str, *values: str | None, timeout: float) -> Rows:
-        """Runs a statement. Raises `ConnectionLost`, or `ServerError` if the server rejects it."""
-        self.send(sql, *values, timeout=timeout)
+    def query(
+        self, sql: str, *values: str | None, wait: float = 0, timeout: float | None = None
+    ) -> Rows:
+        """Runs a statement. Raises `ConnectionLost`, or `ServerError` if the server rejects it.
+
+        `wait` is how many seconds the statement may block by design. See `_watch` for what happens
+        if the response is late. With `timeout`, we give up after that many seconds instead.
+        """
+        self.send(sql, *values, wait=wait, timeout=timeout)
         return self._wait_for_rows(self.receive)
 
     # Lower-level interface, for sending a statement and receiving its response separately
 
-    def send(self, sql: str, *values: str | None, timeout: float) -> None:
+    def send(
+        self, sql: str, *values: str | None, wait: float = 0, timeout: float | None = None
+    ) -> None:
         """Sends a statement without waiting for the response.
 
         Raises `ConnectionLost`, or `ServerError` if the statement cannot be prepared.
         """
         self.may_have_committed = False
         pg = (self._connection or self._connect()).pgconn
-        self._sql = sql
+        self._sql, self._is_watched = sql, timeout is None
+        timeout = timeout or wait + RESPONSE_TIMEOUT
         encoded = [None if v is None else v.encode(errors="replace") for v in values]
         send: Callable[..., None]
         if self.behind_pooler or not sql.startswith(_STATEMENTS_TO_PREPARE):
-            send, statement = pg.send_query_params, sql.encode()
+            send, statement = pg.send_query_params, (self._tag + sql).encode()
         else:
             send = pg.send_query_prepared
-            statement = self._prepared_statements.get(sql) or self._prepare(pg, sql, timeout)
+            statement = self._prepared_statements.get(sql) or self._prepare(pg, sql)
         self.may_have_committed = True
         if self.overrides_isolation:
-            self._start_statement(timeout, _send_read_committed, pg, send, statement, encoded)
+            self._start_statement(
+                timeout, _send_read_committed, pg, self._tag, send, statement, encoded
+            )
         else:
             self._start_statement(timeout, send, statement, encoded)
 
-    def _prepare(self, pg: PGconn, sql: str, timeout: float) -> bytes:
+    def _prepare(self, pg: PGconn, sql: str) -> bytes:
         # Derive the name from the SQL, so that it refers to the same statement in every session.
         name = f"jobq_{hashlib.sha256(sql.encode()).hexdigest()[:16]}".encode()
-        self._start_statement(min(timeout, 5), pg.send_prepare, name, sql.encode())
+        self._start_statement(RESPONSE_TIMEOUT, pg.send_prepare, name, (self._tag + sql).encode())
         self._wait_for_rows(self._read)
         self._prepared_statements[sql] = name
         return name
@@ -254,9 +295,6 @@ class Connection:
             self.wait()
         return rows
 
-    def fileno(self) -> int:
-        return self._socket
-
     def readable(self, seconds: float) -> bool:
         return self._poll_socket(seconds)
 
@@ -264,9 +302,63 @@ class Connection:
         return time.monotonic() >= self._deadline
 
     def wait(self, or_writable: bool = False) -> None:
-        """Waits for the socket to become ready. Raises `ConnectionLost` at the deadline."""
+        """Waits for the socket to become ready. Raises `ConnectionLost` if we give up."""
         if not self._poll_socket(self._deadline - time.monotonic(), or_writable):
-            raise self._close_with_error("the server did not respond in time")
+            if not self._is_watched:
+                raise self._close_with_error(_NO_RESPONSE)
+            self._watch(or_writable)
+        if self._is_watched:  # a large statement or response on a slow link is never silent
+            self._deadline = max(self._deadline, time.monotonic() + RESPONSE_TIMEOUT)
+
+    def _watch(self, or_writable: bool) -> None:
+        """Waits for a late response, for as long as the server is working on the statement.
+
+        Abandoning a statement that is merely slow would leave its backend behind, and add to the
+        server's load. Otherwise, this closes the connection and raises `ConnectionLost`.
+        """
+        self.record_failure(ConnectionLost(_NO_RESPONSE))
+        confirmed_at = time.monotonic()
+        while time.monotonic() - confirmed_at < UNCONFIRMED_TIMEOUT and not self.is_closing():
+            spare = Connection(self._url, self._purpose, self._worker)
+            with spare._ask_in_background(self._tag) as answer:
+                while not answer.done():
+                    if self._poll_socket(MIN_BACKOFF, or_writable):
+                        return
+                is_running = answer.result()
+                if is_running is False or (is_running and self.is_needed(self.sent_at)):
+                    if self._poll_socket(TIMEOUT_GRACE, or_writable):
+                        return
+                    error = self._close_with_error(_NO_RESPONSE)
+                    # Continue on the spare, because connecting again could take long, or fail.
+                    self._spare, spare._connection = spare._connection, None
+                    raise error
+            if is_running:
+                self.record_failure(ConnectionLost("the server is still working on a statement"))
+                confirmed_at = time.monotonic()
+            if self._poll_socket(RESPONSE_TIMEOUT if is_running else MAX_BACKOFF, or_writable):
+                return
+        raise self._close_with_error(_NO_RESPONSE)
+
+    @contextlib.contextmanager
+    def _ask_in_background(self, tag: str) -> Iterator[concurrent.futures.Future[bool | None]]:
+        """Asks whether a statement with this tag is running, and then closes this connection.
+
+        The result is None if the server doesn't answer. We use a thread because connecting blocks,
+        and the late response must be read as soon as it arrives.
+        """
+        answer: concurrent.futures.Future[bool | None] = concurrent.futures.Future()
+
+        def ask() -> None:
+            try:
+                answer.set_result(bool(self.query(_IS_RUNNING_SQL, tag, timeout=RESPONSE_TIMEOUT)))
+            except Exception as error:
+                answer.set_result(False if isinstance(error, ServerError) else None)
+
+        threading.Thread(target=ask, name="jobq spare connection", daemon=True).start()
+        try:
+            yield answer
+        finally:
+            answer.add_done_callback(lambda _: self.close())
 
     def receive(self) -> Rows | None:
         """Reads available input without blocking. Returns None if the response is incomplete."""

@@ -28,11 +28,6 @@ MAX_QUEUE_NAMES = 1000  # the server's limit for one claim
 CLAIM_SQL = (
     f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_CLAIM_BYTES}, $6, $8)"
 )
-# A dry run: claims no jobs, but fails with the same error as a real claim would.
-PROBE_SQL = (
-    "SELECT jobq._dequeue_any($1::text[], 1, NULL, NULL, NULL, NULL, NULL,"
-    " array_fill(0, ARRAY[cardinality($1::text[])]), NULL, NULL, NULL)"
-)
 _WAIT_SQL = "CALL jobq._wait($1, $2, $3, $4, NULL)"
 _FIND_EXTENSION_SQL = "SELECT 1 FROM pg_extension WHERE extname = 'jobq'"
 
@@ -99,7 +94,6 @@ def wait_for_job(
     groups: str | None,
     wait_id: str,
     should_abandon: Callable[[], bool],
-    response_timeout: float = 5,
 ) -> bool:
     """Waits for a job without holding a snapshot. Returns whether one is likely to be ready.
 
@@ -108,7 +102,6 @@ def wait_for_job(
     instead.
 
     `should_abandon` is called periodically. If it returns True, we close the connection.
-    `response_timeout` is how many seconds the response may take after the wait has timed out.
     """
     if connection.overrides_isolation:
         return True
@@ -116,7 +109,7 @@ def wait_for_job(
     if connection.behind_pooler:
         seconds = min(seconds, CLAIM_WAIT)
     params = _text.array_literal(queues), f"{math.ceil(seconds * 1000)} ms", groups, wait_id
-    connection.send(_WAIT_SQL, *params, timeout=seconds + response_timeout)
+    connection.send(_WAIT_SQL, *params, wait=seconds)
     while (rows := connection.receive()) is None:
         if connection.is_overdue():
             connection.wait()
@@ -128,4 +121,4 @@ def wait_for_job(
 
 def has_extension(connection: Connection) -> bool:
     """Returns whether jobq is installed in the connection's database."""
-    return bool(connection.query(_FIND_EXTENSION_SQL, timeout=5))
+    return bool(connection.query(_FIND_EXTENSION_SQL))

@@ -32,7 +32,7 @@ class Action(enum.IntEnum):
     AWAIT = enum.auto()  # step name, child jobs, the child jobs' queue
     FAIL = enum.auto()  # error, retry_in, retry
     COOL_DOWN = enum.auto()  # queue, group key, delay; must take effect before RELEASE
-    RELEASE = enum.auto()  # delay, reason
+    RELEASE = enum.auto()  # delay, reason, whether the job could not get its transaction
     RELEASE_UNHANDLED = enum.auto()  # delay; for a job that has no handler
     READ_JOB = enum.auto()  # fetches the job's state and attempts, which a claim does not return
     RESULT_FITS = enum.auto()  # queue, result
@@ -102,11 +102,12 @@ _ACTION_STATEMENTS = {
         jobq.cool_down(queue, least(delay, '1 day'), group_key)::text, NULL
         FROM {_unnest_sql(queue="text", group_key="text", delay="interval")}""",
     Action.RELEASE: f"""SELECT positions[i]::text, status, NULL
-        FROM (SELECT delay, reason, array_agg(job) AS jobs, array_agg(token) AS tokens,
+        FROM (SELECT delay, reason, no_tx, array_agg(job) AS jobs, array_agg(token) AS tokens,
                 array_agg(n) AS positions
-            FROM {_unnest_sql(delay="interval", reason="text")}
-            GROUP BY delay, reason ORDER BY min(n)) alike,
-            jobq.release_many(jobs, tokens, delay, reason) WITH ORDINALITY r (job_id, status, i)
+            FROM {_unnest_sql(delay="interval", reason="text", no_tx="boolean")}
+            GROUP BY delay, reason, no_tx ORDER BY min(n)) alike,
+            jobq.release_many(jobs, tokens, delay, reason, no_transaction => no_tx)
+                WITH ORDINALITY r (job_id, status, i)
         WHERE status <> 'ok'""",
     # The last job's delay applies to the whole batch.
     Action.RELEASE_UNHANDLED: """SELECT n, status, NULL

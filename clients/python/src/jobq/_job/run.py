@@ -15,7 +15,7 @@ import threading
 import time
 import types
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, Generic, NamedTuple, NoReturn, Protocol, TypeVar
+from typing import Any, Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from .. import _text
 from .._checks import check_type
@@ -200,6 +200,7 @@ class JobRun(Lifecycle):
         "queue_pattern",
         "released_without_tx",
         "report",
+        "rests_slot",
         "retry_plans",
         "returned_awaitable",
         "started_at",
@@ -268,7 +269,7 @@ class JobRun(Lifecycle):
         self.started_at = 0.0  # 0 until the handler starts
         self.task: asyncio.Task[None] | None = None
         self.worker_task: asyncio.Task[None] | None = None  # set for async handlers
-        self.report: Outcome | None = None  # what to send to the server; None while running
+        self.report: Outcome | None = None  # what to send to the server; see `stage`
         self.counts_toward_limit = False  # included in the max_jobs count
         self.outcome_rejected = False  # the server rejected the outcome or its result
         self.prefetched_lookup: JobLookup | None = None
@@ -286,6 +287,7 @@ class JobRun(Lifecycle):
         self.missed_by_heartbeat = False  # a heartbeat found the lease gone while finishing_in_tx
         self.awaiting_tx = False  # the handler can't start until it gets its transaction
         self.released_without_tx = False
+        self.rests_slot = False  # the next job would probably not get its transaction either
         # Tells the worker that `awaiting_tx` or `finishing_in_tx` has changed. None in tests that
         # run jobs without a worker.
         self.on_tx_state: Callable[[JobRun], None] | None = None
@@ -329,6 +331,17 @@ class JobRun(Lifecycle):
         return self.abort_reason is None and all(task and task.cancelling() for task in tasks)
 
     @property
+    def stage(self) -> Literal["waiting", "running", "settled"]:
+        """How far the worker has got with the job.
+
+        A job is settled once its report is decided. That can happen before it starts, as for a job
+        without a handler, which then never runs.
+        """
+        if self.report is not None:
+            return "settled"
+        return "running" if self.started_at else "waiting"
+
+    @property
     def needs_report(self) -> bool:
         """Whether the server has yet to learn the outcome.
 
@@ -339,7 +352,7 @@ class JobRun(Lifecycle):
     @property
     def has_lease(self) -> bool:
         """Whether we may still hold the lease, which lasts until our report is recorded."""
-        return self.needs_report or self.report is not None
+        return self.needs_report or self.stage == "settled"
 
     @property
     def payload(self) -> Any:

@@ -54,7 +54,7 @@ class JobChunk:
         """Adds a job, and as many of the following jobs in its group lease as fit."""
         self.lease_heads.append(head)
         run: JobRun | None = head
-        while run is head or (run is not None and run.report is None and self.accepts(run)):
+        while run is head or (run is not None and run.stage == "waiting" and self.accepts(run)):
             assert run is not None
             run.chunk = self
             self.runs.append(run)

@@ -5,6 +5,8 @@ blocks the event loop or the other connection commits slowly.
 
 A claim blocks on the server until a job arrives, and it leaves out the queues that are full. If one
 of those gets a free slot meanwhile, the worker's other connection interrupts the wait.
+
+doc/internals/claim-loop.md describes the design, which all three libraries share.
 """
 
 from __future__ import annotations
@@ -15,34 +17,30 @@ import math
 import random
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from .. import _text
 from .._db import dequeue
 from .._db.connection import Connection, ConnectionLost, Url
-from .._db.dequeue import CLAIM_WAIT, IDLE_WAIT, PROBE_SQL, ClaimRow
+from .._db.dequeue import CLAIM_WAIT, IDLE_WAIT, ClaimRow
 from .._job.outcomes import RELEASE_UNHANDLED, Release
 from .._job.run import JobRun
 from ..errors import ServerError, Stuck
-from .claim_reader import AsyncClaimReader
+from .failing_queues import pause_failing_queues
 from .handler_registry import Definitions, HandlerRegistry
 from .limits import WorkerLimits
 from .lost_claims import UNDO_INTERVAL, LostClaims
 from .report import WorkerReporter
 from .results import ResultWriter
-from .slots import MAX_SLOT_WAIT, PREFETCH_WINDOW, QueueSlots, SlotManager, SpareTask
+from .slots import MAX_SLOT_WAIT, PREFETCH_WINDOW, QueueSlots, SlotManager
 from .wait import Wait
 
 log = logging.getLogger("jobq")
 
-SMALL_CLAIM_JOBS = 50
 MAX_PREFETCH_BYTES = 4_000_000  # per queue
 MAX_CLAIM_JOBS = 1000
 MAX_UNHANDLED_NAMES = 100  # maximum number of distinct unhandled job names to log
-QUEUE_RETRY_DELAY = 1.0  # seconds before retrying a queue whose claim was rejected
-# If a small claim takes longer than this many seconds, the server is probably waiting for a job.
-FAST_CLAIM_TIME = 0.002
 
 _EXTEND_LEASES_SQL = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
@@ -65,20 +63,30 @@ class ClaimOptions(NamedTuple):
 
 
 def extend_leases(
-    connection: Connection, runs: Sequence[JobRun], now: float, timeout: float
+    connection: Connection, runs: Sequence[JobRun], now: float
 ) -> list[tuple[JobRun, str]]:
     """Renews leases in one call and updates their expiry times. Returns (run, status) pairs."""
     ids, tokens = (
         _text.array_literal(run.id for run in runs),
         _text.array_literal(run.token for run in runs),
     )
-    rows = connection.query(_EXTEND_LEASES_SQL, ids, tokens, timeout=timeout)
+    rows = connection.query(_EXTEND_LEASES_SQL, ids, tokens)
     # Match by position rather than job ID, since we may still have an earlier run of the same job.
     statuses = list(zip(runs, (rows[0][0] or "").split(","), strict=True))
     for run, status in statuses:
         if status in ("ok", "drain"):
             run.lease_expires_at = now + run.lease_duration
     return statuses
+
+
+def renewal_became_overdue(runs: Iterable[JobRun], since: float) -> bool:
+    """Returns whether the first lease has become half over since this time.
+
+    A statement that was sent after that moment is the heartbeat that we made way for, and may take
+    its time.
+    """
+    halfway = [run.lease_expires_at - run.lease_duration / 2 for run in list(runs) if run.has_lease]
+    return since < min(halfway, default=math.inf) <= time.monotonic()
 
 
 class Claimer(threading.Thread):
@@ -98,6 +106,8 @@ class Claimer(threading.Thread):
         super().__init__(name="jobq claims", daemon=True)
         self.connection = Connection(url, "fetching jobs", worker)
         self.connection.session_liveness = options.session_liveness
+        self.connection.is_needed = lambda sent_at: renewal_became_overdue(slots.claimed, sent_at)
+        self.connection.is_closing = lambda: self._closing
         self.lost_claims = LostClaims(self.connection)
         self.last_claim_at: float | None = None
         self.unhandled_names: set[str] = set()  # job names that we have no handler for
@@ -109,7 +119,6 @@ class Claimer(threading.Thread):
         self._queues: dict[str, QueueSlots] = {}  # snapshot of the active queues
         self._slots_by_queue: dict[str, int] = {}
         self._handlers = HandlerRegistry(definitions)
-        self._all_async = all(definition.is_async for definition in definitions.values())
         self._slots = slots
         self._results = results
         self._heartbeat_interval = options.heartbeat_interval
@@ -122,16 +131,12 @@ class Claimer(threading.Thread):
         self._full_queues: list[QueueSlots] = []  # as of the last _queues_with_capacity() call
         self._closing = False
         self._next_heartbeat_at = float("inf")
-        self._earliest_expiry = float("inf")  # when the first lease expires
         self._idle = False  # the last claim timed out, and no job has arrived since
         self._sample_started_at = time.monotonic()
         self._finished_at_sample_start: dict[QueueSlots, int] = {}
         # The estimated response size per job: a moving average that rises instantly and decays
         # slowly.
         self._mean_job_size = 100.0
-        self._last_claim_was_large = False  # the last claim returned over SMALL_CLAIM_JOBS jobs
-        # The last claim's response length, and the number of slots that its jobs need.
-        self._last_claim_size = (0, 0)
         slots.interrupt_stale_wait = self.interrupt_stale_wait
 
     def interrupt_stale_wait(self) -> None:
@@ -197,7 +202,7 @@ class Claimer(threading.Thread):
             self._idle = False
         if not self._queues and self.connection.last_error and self.lost_claims.is_empty():
             # With no queues, we make no claims, so ping the server to detect that it has recovered.
-            self.connection.query("SELECT", timeout=5)
+            self.connection.query("SELECT")
 
     def _check_stuck(self, now: float) -> None:
         """Stops the worker if all of its slots are stuck, or a queue's are past their timeouts."""
@@ -227,7 +232,7 @@ class Claimer(threading.Thread):
     def _run_once(self) -> None:
         now = time.monotonic()
         if not self._slots.claimed:
-            self._next_heartbeat_at = self._earliest_expiry = float("inf")
+            self._next_heartbeat_at = float("inf")
         elif now >= self._next_heartbeat_at:
             self._heartbeat(now)
         if self.lost_claims.is_due(now):
@@ -259,11 +264,11 @@ class Claimer(threading.Thread):
             if self._slots.stopping:
                 return
             if self._limits.until_empty and not self._slots.claimed and self.lost_claims.is_empty():
-                self._claim_or_exit(queues, now)
+                self._claim_or_exit(queues)
             elif (wait_timeout := self._wait_timeout(now)) == CLAIM_WAIT and self._idle:
                 self._wait_for_job(queues, now)
             else:
-                self._claim(queues, wait_timeout, now)
+                self._claim_from(queues, wait_timeout)
         finally:
             self.claiming = False
 
@@ -333,43 +338,58 @@ class Claimer(threading.Thread):
             self.interrupt_stale_wait()  # a slot may have freed up since we chose the queues
             yield
         finally:
-            self._end_wait()
-
-    def _end_wait(self) -> None:
-        wait, self._wait = self._wait, None
-        if wait is not None:
+            self._wait = None
             wait.finish()
 
-    def _claim_or_exit(self, queues: list[QueueSlots], now: float) -> None:
+    def _claim_or_exit(self, queues: list[QueueSlots]) -> None:
         """Claims jobs in `until_empty` mode, and stops the worker if all queues are empty.
 
         The worker must hold no jobs, because a running job could enqueue more.
         """
-        self._last_claim_size = 0, 0
-        self._claim(queues, 0, now)
-        if self._last_claim_size[1]:
+        if self._claim_from(queues, 0) or self._slots.claimed:
             return
         names = _text.array_literal(self._queues)
         if queue_errors := [q.last_error for q in self._queues.values() if q.last_error]:
             self._stop_worker(FatalClaimError(queue_errors[0]))
-        elif self.connection.query(_HELD_BACK_SQL, names, timeout=5):
+        elif self.connection.query(_HELD_BACK_SQL, names):
             time.sleep(0.1)
         elif len(queues) == len(self._queues) and not self._queues_changed():
             self._limits.mark_reached("all queues are empty")
 
-    def _claim(self, queues: list[QueueSlots], wait_timeout: float, now: float) -> None:
+    def _claim_from(self, queues: list[QueueSlots], wait_timeout: float) -> int:
+        """Sends a claim and returns the number of jobs. If it fails, pauses the queues at fault."""
+        try:
+            count = self._send_claim(queues, wait_timeout)
+        except ServerError as error:
+            pause_failing_queues(queues, error, self._claim_during_search)
+            return 0
+        if self._poll and not count:
+            delay = min(1, self._next_heartbeat_at - time.monotonic())
+            self._slots.capacity_available.wait(max(0.0, delay))
+        return count
+
+    def _claim_during_search(self, queues: Sequence[QueueSlots]) -> None:
+        """Claims from some queues of a failed claim, and keeps the leases alive meanwhile."""
+        if (now := time.monotonic()) >= self._next_heartbeat_at:
+            try:
+                self._heartbeat(now)
+            except ServerError as error:  # don't blame the queues
+                raise ConnectionLost(str(error)) from None
+        available = [q for q in queues if q.has_capacity()]
+        if available and not self._slots.stopping and self._jobs_left() > 0:
+            self._send_claim(available, 0)
+
+    def _jobs_left(self) -> int:
+        return min(self._limits.max_jobs - self._limits.claimed_jobs, self._slots.capacity())
+
+    def _send_claim(self, queues: list[QueueSlots], wait_timeout: float) -> int:
         for q in queues:
             q.claim_is_stale = bool(q.pending_cool_downs)
         capacities = [min(max(1, q.capacity()), MAX_CLAIM_JOBS) for q in queues]
-        max_jobs = min(
-            MAX_CLAIM_JOBS,
-            self._limits.max_jobs - self._limits.claimed_jobs,
-            self._slots.capacity(),
-        )
         wait = Wait(self._results, self._full_queues)
         params = (
             _text.array_literal(q.name for q in queues),
-            str(min(sum(capacities), max_jobs)),
+            str(min(sum(capacities), MAX_CLAIM_JOBS, self._jobs_left())),
             self._worker_name,
             f"{wait_timeout:.3f} s",
             _text.array_literal(capacities),
@@ -378,69 +398,42 @@ class Claimer(threading.Thread):
             wait.id,
         )
         self._idle = False
-        timeout = self._response_timeout(wait_timeout)
         try:
             with self._interruptibly(wait) if wait_timeout else contextlib.nullcontext():
-                self.connection.send(dequeue.CLAIM_SQL, *params, timeout=timeout)
-                self._await_jobs()
-        except ServerError as error:
-            self._find_failing_queues(queues, error, now)
-            return
+                [(response,)] = self.connection.query(dequeue.CLAIM_SQL, *params, wait=wait_timeout)
         except ConnectionLost:
             if self.connection.may_have_committed:
                 self.lost_claims.add(wait.id)
             raise
-        size, count = self._last_claim_size
-        self.last_claim_at = now = time.monotonic()
+        self.last_claim_at = time.monotonic()
         for q in queues:
-            q.last_error = None
-        if not count:
+            q.record_claim()
+        if response is None:
             self._idle = wait_timeout == CLAIM_WAIT and not wait.interrupted
-            if self._poll:
-                self._slots.capacity_available.wait(max(0.0, min(1, self._next_heartbeat_at - now)))
-            return
+            return 0
+        runs = self._create_runs(*dequeue.parse_claim(response, self.connection.sent_at))
+        self._slots.add(runs)
+        if len(runs) == 1:
+            # Release the GIL so that the handler can start before we prepare the next claim.
+            time.sleep(0.0002)
+        self._limit_prefetch(queues, len(response) / len(runs))
+        return len(runs)
+
+    def _limit_prefetch(self, queues: list[QueueSlots], job_size: float) -> None:
+        """Applies the prefetch limits at once, in case the latest jobs have lowered them."""
         self._mean_job_size = max(
-            size / count, self._mean_job_size + (size / count - self._mean_job_size) / 8
+            job_size, self._mean_job_size + (job_size - self._mean_job_size) / 8
         )
         for q in queues:
             limit = min(q.max_waiting(), int(MAX_PREFETCH_BYTES / self._mean_job_size))
             q.prefetch = min(q.prefetch, limit)
 
-    def _await_jobs(self) -> None:
-        """Waits for the claim's response, and dispatches its jobs to the slots."""
-        idle = (
-            self._all_async
-            and not self._last_claim_was_large
-            and not self.connection.readable(FAST_CLAIM_TIME)
-        )
-        if idle and AsyncClaimReader(self._slots, self.connection, self._receive).wait():
-            return
-        while not self._receive():
-            self.connection.wait()
-        if self._last_claim_size[1] == 1:
-            # Release the GIL so that the handler can start before we prepare the next claim.
-            time.sleep(0.0002)
-
-    def _receive(self, spare: SpareTask | None = None) -> bool:
-        """Dispatches the claimed jobs, or returns False if the response is still incomplete.
-
-        `AsyncClaimReader` also calls this from the event loop.
-        """
-        rows = self.connection.receive()
-        if rows is None:
-            return False
-        self._end_wait()  # starting the jobs below must not trigger an interrupt
-        response = rows[0][0]
-        runs = self._create_runs(*dequeue.parse_claim(response, self.connection.sent_at))
-        self._last_claim_size = len(response or ""), len(runs)
-        self._slots.add(runs, spare)
-        return True
-
     def _wait_for_job(self, queues: list[QueueSlots], now: float) -> None:
         """Blocks in jobq._wait(), and claims as soon as a job becomes available."""
         wait = Wait(self._results, self._full_queues)
-        seconds = min(IDLE_WAIT, self._next_heartbeat_at - now)
-        self._idle = False  # if the wait fails, try a claim next
+        retries = [q.retry_at for q in self._queues.values() if q.retry_at > now]
+        seconds = min(now + IDLE_WAIT, self._next_heartbeat_at, *retries) - now
+        self._idle = False  # if the wait fails, let the next claim identify the failing queue
         try:
             with self._interruptibly(wait):
                 found = dequeue.wait_for_job(
@@ -450,16 +443,14 @@ class Claimer(threading.Thread):
                     self._groups,
                     wait.id,
                     lambda: self._check_idle_wait(wait),
-                    self._response_timeout(seconds) - seconds,
                 )
-        except ServerError as error:
-            self._find_failing_queues(queues, error, time.monotonic())
+        except ServerError:
             return
         self._idle = not (found or wait.interrupted)
         if found and not (wait.interrupted or self._results.is_behind()):
             now = time.monotonic()
             if queues := self._queues_with_capacity(now):
-                self._claim(queues, self._wait_timeout(now), now)
+                self._claim_from(queues, self._wait_timeout(now))
 
     def _check_idle_wait(self, wait: Wait) -> bool:
         """Runs the checks that an idle wait would delay. Returns whether to abandon the wait."""
@@ -468,39 +459,6 @@ class Claimer(threading.Thread):
             wait.interrupt()
         # With session liveness, closing the connection would release the running jobs' groups.
         return self._slots.stopping and wait.is_interrupt_overdue() and not self._slots.claimed
-
-    def _response_timeout(self, wait_timeout: float) -> float:
-        """Returns the network timeout, shortened when a lease is about to expire.
-
-        We must detect a dead connection early enough to reconnect and renew the lease.
-        """
-        return min(
-            wait_timeout + 5, max(wait_timeout + 2, self._earliest_expiry - time.monotonic())
-        )
-
-    def _find_failing_queues(
-        self, queues: list[QueueSlots], error: ServerError, now: float
-    ) -> None:
-        """Bisects a failed claim, and skips the failing queues for QUEUE_RETRY_DELAY.
-
-        This keeps the other queues running after a queue is dropped or a privilege is revoked.
-        Other kinds of errors are re-raised.
-        """
-        if not error.sqlstate.startswith("42"):
-            raise error
-        if len(queues) > 1:
-            for half in queues[: len(queues) // 2], queues[len(queues) // 2 :]:
-                names = _text.array_literal(q.name for q in half)
-                try:
-                    self.connection.query(PROBE_SQL, names, timeout=5)
-                except ServerError as half_error:
-                    self._find_failing_queues(half, half_error, now)
-            return
-        (q,) = queues
-        problem = f'cannot claim jobs from queue "{q.name}": {error}'
-        if problem != q.last_error:
-            log.error("%s", problem, extra={"queue": q.name})
-        q.last_error, q.retry_at = problem, now + QUEUE_RETRY_DELAY
 
     # Processing claimed jobs
 
@@ -565,11 +523,9 @@ class Claimer(threading.Thread):
             if definition is not None and definition.prefetches_job_info:
                 run.prefetched_lookup = run.look_up()
             self._slots.claimed.add(run)
-        self._last_claim_was_large = len(claimed) > SMALL_CLAIM_JOBS
         if claimed:
             interval = min(self._heartbeat_interval, shortest_lease / 3)
             self._next_heartbeat_at = min(self._next_heartbeat_at, claimed_at + interval)
-            self._earliest_expiry = min(self._earliest_expiry, claimed_at + shortest_lease)
         if candidates := [run for run in heads if run.attempt > 1 or run.group_key is not None]:
             self._defer_behind_timed_out(candidates, time.monotonic())
         return heads
@@ -582,11 +538,7 @@ class Claimer(threading.Thread):
         a parallel group keeps running.
         """
         for timed_out in list(self._slots.claimed):
-            if (
-                timed_out.deadline is None
-                or not timed_out.started_at
-                or timed_out.report is not None
-            ):
+            if timed_out.deadline is None or timed_out.stage != "running":
                 continue
             # The server may detect the timeout slightly before we do.
             margin = min((timed_out.deadline - timed_out.started_at) / 10, 1)
@@ -621,12 +573,11 @@ class Claimer(threading.Thread):
         """Renews all leases in one call, and aborts jobs that are lost, cancelled or draining."""
         runs = [run for run in list(self._slots.claimed) if run.has_lease]
         if not runs:
-            self._next_heartbeat_at = self._earliest_expiry = float("inf")
+            self._next_heartbeat_at = float("inf")
             return
-        statuses = extend_leases(self.connection, runs, now, self._response_timeout(0))
+        statuses = extend_leases(self.connection, runs, now)
         shortest_lease = min(run.lease_duration for run in runs)
         self._next_heartbeat_at = now + min(self._heartbeat_interval, shortest_lease / 3)
-        self._earliest_expiry = now + shortest_lease
         for run, status in statuses:
             if status == "lost":
                 self._on_lease_missing(run)

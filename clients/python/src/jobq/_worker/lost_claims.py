@@ -15,7 +15,6 @@ from ..errors import ServerError
 
 log = logging.getLogger("jobq")
 
-RESPONSE_TIMEOUT = 5  # seconds
 UNDO_INTERVAL = 0.25  # seconds
 # Stop claiming while this many lost claims are still running, so that blocked claims don't pile up
 # on the server. A single one may just be stuck on a dead connection.
@@ -65,7 +64,7 @@ class LostClaims:
     def _undo_one(self, claim_id: str) -> bool:
         """Returns False if the claim is still running."""
         try:
-            rows = self._connection.query(_UNDO_CLAIM_SQL, claim_id, timeout=RESPONSE_TIMEOUT)
+            rows = self._connection.query(_UNDO_CLAIM_SQL, claim_id)
         except ServerError as error:
             if classify_error(error) is not ErrorClass.REJECTED:
                 raise

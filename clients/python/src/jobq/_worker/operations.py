@@ -33,28 +33,20 @@ class Operation:
 
 
 def query_batch(
-    connection: Connection,
-    sql: str,
-    values: Sequence[str | None],
-    lock_timeout: int,
-    timeout: float,
+    connection: Connection, sql: str, values: Sequence[str | None], lock_timeout: int
 ) -> Rows:
-    """Runs a statement with a lock timeout in milliseconds, and a response timeout in seconds."""
+    """Runs a statement with a lock timeout in milliseconds."""
     # The WHERE clause is evaluated before the subquery. The prefix must match
     # _STATEMENTS_TO_PREPARE in connection.py.
     with_lock_timeout = (
         f"SELECT * FROM ({sql}) limited"
         f" WHERE (SELECT set_config('lock_timeout', ${len(values) + 1}, true)) <> ''"
     )
-    return connection.query(with_lock_timeout, *values, str(lock_timeout), timeout=timeout)
+    return connection.query(with_lock_timeout, *values, str(lock_timeout), wait=lock_timeout / 1000)
 
 
 def send_batch(
-    connection: Connection,
-    batch: list[Operation],
-    lock_timeout: int,
-    timeout: float,
-    wait_id: str | None = None,
+    connection: Connection, batch: list[Operation], lock_timeout: int, wait_id: str | None = None
 ) -> Rows:
     """Sends operations that have the same action in a single statement, and returns its rows.
 
@@ -62,24 +54,20 @@ def send_batch(
     """
     action = batch[0].action
     if action is Action.COMPLETE:
-        return _complete(connection, batch, lock_timeout, timeout, wait_id)
+        return _complete(connection, batch, lock_timeout, wait_id)
     sql, values = build_statement(action, [(op.run.id, op.run.token, *op.values) for op in batch])
-    return query_batch(connection, sql, values, lock_timeout, timeout)
+    return query_batch(connection, sql, values, lock_timeout)
 
 
 def _complete(
-    connection: Connection,
-    batch: list[Operation],
-    lock_timeout: int,
-    timeout: float,
-    wait_id: str | None,
+    connection: Connection, batch: list[Operation], lock_timeout: int, wait_id: str | None
 ) -> Rows:
     ids = "{" + ",".join([str(op.run.id) for op in batch]) + "}"
     tokens = "{" + ",".join([op.run.token for op in batch]) + "}"
     results = [op.values[0] for op in batch]
     text = "[" + ",".join([result or "null" for result in results]) + "]" if any(results) else None
     values = ids, tokens, text, str(lock_timeout), wait_id
-    statuses = connection.query(_COMPLETE_SQL, *values, timeout=timeout)[0][1]
+    statuses = connection.query(_COMPLETE_SQL, *values, wait=lock_timeout / 1000)[0][1]
     if statuses is None:
         return []
     return [(str(position), status, None) for position, status in json.loads(statuses)]

@@ -42,7 +42,7 @@ class WorkerReporter:
         due = queues != self._queues or (queues and now - self._sent_at >= REPORT_INTERVAL)
         if due and connection.last_error is None:
             self._sent_at, self._queues = now, queues or self._queues
-            self._send(connection, stopped=not queues, timeout=5)
+            self._send(connection, stopped=not queues)
             self._queues = queues
 
     def send_stopped(self, connection: Connection) -> None:
@@ -51,7 +51,7 @@ class WorkerReporter:
             with contextlib.suppress(ConnectionLost):
                 self._send(connection, stopped=True, timeout=FINAL_REPORT_TIMEOUT)
 
-    def _send(self, connection: Connection, stopped: bool, timeout: float) -> None:
+    def _send(self, connection: Connection, stopped: bool, timeout: float | None = None) -> None:
         slots = [number for number in self._queues.values() if number is not None]
         values = (
             self._worker,

@@ -34,11 +34,6 @@ from .updates import UpdateScheduler, as_rows, batch_by_size, split_update, take
 
 log = logging.getLogger("jobq")
 
-# Replace a silent connection before the finished jobs time out. While the server is slow, wait
-# longer, or we would keep resending statements that it is still working on. All are in seconds.
-RESPONSE_TIMEOUT = 5
-SLOW_RESPONSE_TIMEOUT = 30
-SLOW_RESPONSE = 2.5
 MAX_LAG = 1.0  # stop claiming while an operation has been pending for this many seconds
 MAX_UNSENT_OPERATIONS = 10_000  # stop claiming above this many pending and postponed operations
 # Give up on an operation after this many transient errors. Job outcomes are retried without limit.
@@ -80,12 +75,15 @@ class ResultWriter(threading.Thread):
         self._unconfirmed: dict[Operation, None] = {}  # updates taken but not yet stored, in order
         # Several Celery channels share one writer, so there can be more than one wait.
         self._waits_to_interrupt: set[str] = set()
-        self._is_server_slow = False  # the last statement took longer than SLOW_RESPONSE
         self._closing = False
         self._abandoned = threading.Event()
+        self.connection.is_closing = self._is_abandoned
         # When the job that we most recently released for lack of a handler becomes due again.
         self._unhandled_retry_at = 0.0
         self._still_running: list[JobRun] = []  # jobs whose handlers ignored the shutdown
+
+    def _is_abandoned(self) -> bool:
+        return self._abandoned.is_set()
 
     def is_behind(self) -> bool:
         """Whether writes have fallen so far behind that the worker must stop claiming jobs.
@@ -115,7 +113,8 @@ class ResultWriter(threading.Thread):
             due = self._unhandled_retry_at = max(self._unhandled_retry_at, now) + UNHANDLED_SPACING
             self._add(Operation(Action.RELEASE_UNHANDLED, run, (f"{due - now:.3f} s",)))
         else:
-            self._add(Operation(Action.RELEASE, run, (outcome.delay, outcome.reason)))
+            values = outcome.delay, outcome.reason, outcome.pool_error is not None
+            self._add(Operation(Action.RELEASE, run, values))
 
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         operation = Operation(action, run, values)
@@ -248,7 +247,7 @@ class ResultWriter(threading.Thread):
         def send() -> Rows:
             if wait_id is None or self._closing:  # don't hold up the exit
                 return []
-            return self.connection.query(_INTERRUPT_WAIT_SQL, wait_id, timeout=RESPONSE_TIMEOUT)
+            return self.connection.query(_INTERRUPT_WAIT_SQL, wait_id)
 
         with contextlib.suppress(ConnectionLost, ServerError):
             self._retry_while_unavailable(send)
@@ -339,7 +338,7 @@ class ResultWriter(threading.Thread):
             lock_timeout = self._postponed.lock_timeout(lock_wait)
             if batch[0].action is Action.PROGRESS:
                 lock_timeout = min(lock_timeout, PROGRESS_LOCK_TIMEOUT)
-            return self._query(batch, lock_timeout)
+            return self._execute(batch, lock_timeout)
 
         return self._retry_while_unavailable(send)
 
@@ -353,19 +352,11 @@ class ResultWriter(threading.Thread):
                 if self._abandoned.wait(self.connection.record_failure(error)):
                     raise
 
-    def _query(self, batch: list[Operation], lock_timeout: int) -> Rows:
+    def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
         """Runs the batch's statement, which may wait `lock_timeout` milliseconds for a lock."""
-        timeout = SLOW_RESPONSE_TIMEOUT if self._is_server_slow else RESPONSE_TIMEOUT
-        lock_seconds, start = lock_timeout / 1000, time.monotonic()
-        try:
-            return self._execute(batch, lock_timeout, timeout + lock_seconds)
-        finally:
-            self._is_server_slow = time.monotonic() - start > SLOW_RESPONSE + lock_seconds
-
-    def _execute(self, batch: list[Operation], lock_timeout: int, timeout: float) -> Rows:
         wait_id = self._take_interrupt() if batch[0].action is Action.COMPLETE else None
         try:
-            return send_batch(self.connection, batch, lock_timeout, timeout, wait_id)
+            return send_batch(self.connection, batch, lock_timeout, wait_id)
         except (ConnectionLost, ServerError):
             if wait_id is not None:
                 self._waits_to_interrupt.add(wait_id)  # the request may not have arrived
@@ -447,7 +438,7 @@ class ResultWriter(threading.Thread):
             return error_class is not ErrorClass.REJECTED
         if operation.action is Action.PROGRESS or not operation.run.has_lease:
             return False
-        if operation.action in WAIT_ACTIONS and operation.run.report is not None:
+        if operation.action in WAIT_ACTIONS and operation.run.stage == "settled":
             return False  # the handler was aborted, so don't hold up its outcome
         if error_class is ErrorClass.TRANSIENT:
             operation.transient_failures += 1
@@ -474,9 +465,9 @@ class ResultWriter(threading.Thread):
                 log_invalid_retry_delay(run, error)
                 return [Operation(action, run, failure._replace(retry_in=None))]
         if action is Action.RELEASE and state.startswith("22"):
-            delay, reason = operation.values
+            delay, reason, no_transaction = operation.values
             if reason is not None:
-                return [Operation(action, run, (delay, None))]
+                return [Operation(action, run, (delay, None, no_transaction))]
             return [Operation(Action.FAIL, run, Fail(join_truncated([str(error)])))]
         return []
 
@@ -531,14 +522,7 @@ class ResultWriter(threading.Thread):
         delays = _text.array_literal(f"{run.lease_duration:.3f} s" for run in runs)
         reason = "the worker shut down while the handler was still running"
         try:
-            self.connection.query(
-                _RELEASE_RUNNING_SQL,
-                *jobs,
-                delays,
-                reason,
-                lock_timeout,
-                timeout=SLOW_RESPONSE_TIMEOUT,
-            )
+            self.connection.query(_RELEASE_RUNNING_SQL, *jobs, delays, reason, lock_timeout)
         except (ConnectionLost, ServerError) as error:
             if isinstance(error, ServerError) and len(runs) > 1:
                 for run in runs:

@@ -104,7 +104,7 @@ class UpdateScheduler:
         Log lines and costs stay in the buffer while the handler's transaction has the job locked.
         """
         self.runs.discard(run)  # do this first, so that a concurrent update re-adds the job
-        is_running = run.report is None and run.has_lease
+        is_running = run.stage != "settled" and run.has_lease
         operations = [] if run.locked_by_tx and is_running else take_log(run)
         if with_progress and run.has_lease:
             operations += take_progress(run)

@@ -566,8 +566,11 @@ class Worker:
         fatal += [f'all slots for queue "{q.name}" are stuck' for q in self._slots.stuck_queues]
         queues = self._slots.active_queues
         queue_errors = [problem for q in queues.values() if (problem := q.problem())]
+        is_failing = 0 < len(queue_errors) == len(queues) or any(
+            q.keeps_failing for q in queues.values()
+        )
         return {
-            "healthy": not fatal and (not queues or len(queue_errors) < len(queues)),
+            "healthy": not fatal and not is_failing,
             "problems": fatal + queue_errors + [f"{run!r} is stuck" for run in self._slots.stuck],
             "worker": self.name,
             "connected": claimer is not None and claimer.connection.connected,

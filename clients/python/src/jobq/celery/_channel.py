@@ -20,7 +20,7 @@ from .. import _text
 from .._client.enqueue import enqueue_statement
 from .._db import drivers
 from .._db.connection import Connection, ConnectionLost
-from .._db.dequeue import MAX_QUEUE_NAMES, PROBE_SQL
+from .._db.dequeue import MAX_QUEUE_NAMES
 from .._db.queue_settings import QueueOptions, ensure_queue
 from .._job.error_text import error_text
 from .._job.outcomes import COMPLETED, RELEASE_UNHANDLED, Fail
@@ -41,6 +41,10 @@ log = logging.getLogger("jobq")
 DEFAULT_PRIORITY = 1000  # jobq's default; lower numbers start first
 DURABLE_LIFETIME = 86400.0  # seconds that an unused durable auto_delete queue is kept
 CLOSE_TIMEOUT = 5.0  # seconds
+# A dry run: claims no jobs, but fails with the same error as a real claim would.
+_PROBE_SQL = (
+    "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL, NULL)"
+)
 
 
 @dataclasses.dataclass
@@ -349,7 +353,7 @@ class Channel(virtual.Channel):
                 f"a worker can name at most {MAX_QUEUE_NAMES} queues: divide them among several"
                 " workers"
             )
-        self._query_value(PROBE_SQL, _text.array_literal([queue]))
+        self._query_value(_PROBE_SQL, _text.array_literal([queue]))
         self._consumers_by_tag[consumer_tag] = _Consumer(queue, no_ack, callback)
         self._consumed_queues.add(queue)
         self._consumers_changed()

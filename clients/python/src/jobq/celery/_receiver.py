@@ -20,7 +20,8 @@ from .._db.connection import Connection, ConnectionLost, Rows
 from .._db.dequeue import CLAIM_WAIT, ClaimRow
 from .._job.outcomes import Outcome, Release
 from .._job.run import JobRun
-from .._worker.claims import MAX_CLAIM_JOBS, extend_leases
+from .._worker.claims import MAX_CLAIM_JOBS, extend_leases, renewal_became_overdue
+from .._worker.failing_queues import QueueStatus, pause_failing_queues
 from .._worker.lost_claims import UNDO_INTERVAL, LostClaims, new_claim_id
 from .._worker.operations import Operation, query_batch
 from .._worker.results import ResultWriter
@@ -69,7 +70,7 @@ class AckWriter(ResultWriter):
             self.connection.close()
         return super()._take_pending()
 
-    def _execute(self, batch: list[Operation], lock_timeout: int, timeout: float) -> Rows:
+    def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
         """Sends a batch, first cancelling the jobs of any revoked tasks in it.
 
         If the role isn't allowed to cancel jobs, they are marked dead instead.
@@ -77,11 +78,11 @@ class AckWriter(ResultWriter):
         if revoked := [op.run.id for op in batch if op.run.report is REVOKED]:
             try:
                 ids = _text.array_literal(revoked)
-                query_batch(self.connection, _CANCEL_SQL, [ids], lock_timeout, timeout)
+                query_batch(self.connection, _CANCEL_SQL, [ids], lock_timeout)
             except ServerError as error:
                 if error.sqlstate != "42501":
                     raise
-        return super()._execute(batch, lock_timeout, timeout)
+        return super()._execute(batch, lock_timeout)
 
 
 def _untrack_deliveries(runs: Sequence[JobRun]) -> None:
@@ -107,6 +108,8 @@ class Receiver:
         renew: Callable[[Connection], None],
     ) -> None:
         self._connection = Connection(with_application_name(url, "claims"), "fetching jobs")
+        self._connection.is_needed = lambda sent_at: renewal_became_overdue(self._claimed, sent_at)
+        self._connection.is_closing = lambda: self._closing
         self._lost_claims = LostClaims(self._connection)
         self._worker = worker
         self._reporter = get_shared_reporter(url, worker)
@@ -114,6 +117,7 @@ class Receiver:
         self._wake = wake
         self._renew_bindings = renew
         self._queues: frozenset[str] = frozenset()
+        self._statuses: dict[str, QueueStatus] = {}  # one for each of those queues
         self._prefetch_count = 0  # Celery's prefetch count, or 0 for unlimited
         self._extra_prefetch = 0  # additional jobs to buffer when tasks are fast
         # The consumed queues whose latest job would use an attempt in a crash.
@@ -140,6 +144,9 @@ class Receiver:
         """Sets the queues and the prefetch count."""
         with self._lock:
             previous, self._queues, self._prefetch_count = self._queues, frozenset(queues), limit
+            self._statuses = {
+                name: self._statuses.get(name) or QueueStatus(name) for name in self._queues
+            }
             self._crash_uses_attempt &= self._queues
             self._release(
                 [delivery for delivery in self._waiting if delivery.queue not in self._queues]
@@ -305,7 +312,8 @@ class Receiver:
     def _claim_or_wait(self, now: float) -> None:
         with self._lock:
             self._update_prefetch(now)
-            claim_size, queues = self._claim_size(), list(self._queues)
+            queues = [queue for queue in self._statuses.values() if queue.retry_at <= now]
+            claim_size = self._claim_size() if queues else 0
             surplus = self._waiting and (
                 self._extra_prefetch or len(self._waiting) > self._free_slots()
             )
@@ -320,14 +328,37 @@ class Receiver:
             if not self._wakeup.wait(delay):
                 self._disconnect_if_unused()
             return
-        if self._idle and delay == CLAIM_WAIT:
-            self._wait_for_job(queues, wait, now)
+        if self._idle and delay == CLAIM_WAIT and len(queues) == len(self._statuses):
+            self._wait_for_job([queue.name for queue in queues], wait, now)
             return
         random.shuffle(queues)
         try:
-            claimed, claimed_at = self._claim(self._connection, queues, claim_size, delay, wait.id)
+            self._claim_from(queues, claim_size, delay, wait)
+        except ServerError as error:
+            pause_failing_queues(queues, error, self._claim_during_search)
+
+    def _claim_during_search(self, queues: Sequence[QueueStatus]) -> None:
+        if (now := time.monotonic()) >= self._next_heartbeat_at:
+            try:
+                self._heartbeat(now)
+            except ServerError as error:  # don't blame the queues
+                raise ConnectionLost(str(error)) from None
+        with self._lock:
+            claim_size = self._claim_size()
+        if claim_size > 0:
+            self._claim_from(queues, claim_size, 0, Wait(self._results))
+
+    def _claim_from(
+        self, queues: Sequence[QueueStatus], max_jobs: int, delay: float, wait: Wait
+    ) -> None:
+        """Claims jobs for the buffer, waiting up to `delay` seconds for the first one."""
+        names = [queue.name for queue in queues]
+        try:
+            claimed, claimed_at = self._claim(self._connection, names, max_jobs, delay, wait.id)
         finally:
             self._end_wait(wait)
+        for queue in queues:
+            queue.record_claim()
         with self._lock:
             self._idle = not claimed and delay == CLAIM_WAIT and not wait.interrupted
             jobs = self._create_deliveries(claimed, claimed_at)
@@ -347,6 +378,8 @@ class Receiver:
                 wait.id,
                 lambda: self._closing and wait.is_interrupt_overdue(),
             )
+        except ServerError:
+            found = True  # let a claim identify the failing queue
         finally:
             self._end_wait(wait)
         self._idle = not (found or wait.interrupted)
@@ -395,7 +428,7 @@ class Receiver:
             claim_id,
         )
         try:
-            rows = connection.query(dequeue.CLAIM_SQL, *params, timeout=wait + 5)
+            rows = connection.query(dequeue.CLAIM_SQL, *params, wait=wait)
         except BaseException:  # includes a Celery time limit that interrupts get()
             if connection.may_have_committed:
                 self._lost_claims.add(claim_id)
@@ -446,11 +479,11 @@ class Receiver:
             jobs = [delivery for delivery in list(self._claimed) if not delivery.is_over]
             intervals = [min(10, delivery.lease_duration / 3) for delivery in jobs]
             self._next_heartbeat_at = now + min(intervals, default=float("inf"))
-        for delivery, status in extend_leases(self._connection, jobs, now, 5) if jobs else ():
+        for delivery, status in extend_leases(self._connection, jobs, now) if jobs else ():
             assert isinstance(delivery, Delivery)
             if status == "lost":
                 delivery.end("lost")
-                if delivery.report is None:
+                if delivery.stage != "settled":
                     delivery.log(logging.WARNING, "lost its lease, so it may run twice")
             elif status == "cancel" and delivery.abort_reason is None:
                 delivery.abort("cancelled")

@@ -37,7 +37,9 @@ class Session(Connection):
             with self._lock:
                 self.close()
 
-    def query(self, sql: str, *values: str | None, timeout: float = 30) -> Rows:
+    def query(
+        self, sql: str, *values: str | None, wait: float = 0, timeout: float | None = 30
+    ) -> Rows:
         if self.inherited_from_parent:
             # Just drop the parent's connection. psycopg won't close a socket inherited by a fork.
             self._connection, self._pid, self._lock = None, os.getpid(), threading.RLock()
@@ -45,7 +47,7 @@ class Session(Connection):
             if self.connected and self.readable(0):  # the server closed the idle connection
                 self.close()
             try:
-                return super().query(sql, *values, timeout=timeout)
+                return super().query(sql, *values, wait=wait, timeout=timeout)
             except ServerError as error:
                 if error.transient:
                     raise ConnectionLost(str(error)) from error
