@@ -273,6 +273,10 @@ list_missing()
 				need php-pgsql php --re pdo_pgsql
 				need nginx test -x /usr/sbin/nginx
 				;;
+			stalls)
+				# Newer releases have moved promtool into a package of its own.
+				need "$(offered promtool && echo promtool || echo prometheus)" command -v promtool
+				;;
 			spin)
 				need spin command -v spin
 				! offered tcc || need tcc command -v tcc

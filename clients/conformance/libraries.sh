@@ -8,6 +8,7 @@
 #	                              followed by repeats.py
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
 #	libraries.sh --programs       only programs.py; --soak runs 20 times as many programs
+#	libraries.sh --stalls         only stalls.py; --stalls-sample runs three of its conditions
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -101,6 +102,16 @@ part_sweep()
 part_sample()
 {
 	runner sweep.py --sample node python threads go
+}
+
+part_stalls()
+{
+	runner stalls.py node python threads go
+}
+
+part_stalls-sample()
+{
+	runner stalls.py --sample node python threads go
 }
 
 part_programs()

@@ -6,7 +6,8 @@
 #
 #	stop fast|immediate    start    pooler stop    pooler start    crashes    disk fill|free
 #
-# `crashes` prints any crash reports from the logs before `done`.
+# `crashes` prints any crash reports from the logs before `done`. JOBQ_POOL_SIZE sets the size of
+# PgBouncer's pool.
 #
 # With --slow-disk, a WAL flush takes 3 ms. If the script can mount file systems, it also puts the
 # scenarios' databases on a small disk, which the `disk` commands require.
@@ -27,7 +28,7 @@ pooler_stop()
 pooler_start()
 {
 	jobq_start_pooler "$JOBQ_TMP/pooler" "$pooler_port" "host=127.0.0.1 port=$port" \
-		default_pool_size=8 server_round_robin=1
+		default_pool_size="${JOBQ_POOL_SIZE:-8}" server_round_robin=1
 }
 
 # mount_disk NAME SIZE: mounts a tmpfs in the temporary directory.

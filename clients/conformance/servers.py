@@ -15,8 +15,10 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 class Server:
     """A PostgreSQL server with jobq, and a PgBouncer in front of it."""
 
-    def __init__(self, built=None, slow_disk=False):
-        env = dict(os.environ, JOBQ_BUILT=built) if built else None
+    def __init__(self, built=None, slow_disk=False, pool_size=8):
+        env = dict(os.environ, JOBQ_POOL_SIZE=str(pool_size))
+        if built:
+            env["JOBQ_BUILT"] = built
         self.process = subprocess.Popen(
             ["bash", os.path.join(HERE, "server.sh"), *(["--slow-disk"] if slow_disk else [])],
             env=env,
