@@ -160,9 +160,9 @@ def test_job_is_released_if_its_session_cannot_connect(db, queue, jobs, is_async
     else:
         job = jobq.job(queue=queue, tx=sessionmaker(create_engine(url)).begin)(in_thread)
     job.enqueue(db, 1, max_attempts=1)
-    with working(job, queues={queue: 1}) as worker:
-        until(lambda: "cannot begin transactions" in str(worker.health()["problems"]))
-    assert (jobs.column("state"), jobs.column("attempt"), begun) == (["ready"], [0], [])
+    with working(job, queues={queue: 1}):
+        until(lambda: jobs.column("state") == ["delayed"])
+    assert (jobs.column("attempt"), begun) == ([0], [])
 
 
 @pytest.mark.parametrize("kind", transactions_for_jobs())

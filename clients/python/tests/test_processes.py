@@ -39,9 +39,9 @@ def test_job_api_and_middleware_work_in_a_child_process(db, queue, jobs):
 @pytest.mark.parametrize("job", [child_jobs.cannot_connect, child_jobs.never_connects])
 def test_job_that_gets_no_transaction_in_a_child_process_is_released(db, queue, jobs, job):
     job.enqueue(db, 1, queue=queue, max_attempts=1, timeout="4 s")
-    with working(job, queues={queue: None}, processes=1) as worker:
-        until(lambda: "cannot begin transactions" in str(worker.health()["problems"]))
-    assert (jobs.column("state"), jobs.column("attempt")) == (["ready"], [0])
+    with working(job, queues={queue: None}, processes=1):
+        until(lambda: jobs.column("state") == ["delayed"])
+    assert jobs.column("attempt") == [0]
 
 
 def test_crash_or_timeout_does_not_affect_other_jobs(db, queue, jobs, tmp_path):

@@ -174,15 +174,12 @@ def _in_event_loop() -> bool:
 def _reraise_handler_errors(definitions: Definitions, ignore_errors: bool) -> Iterator[Definitions]:
     """Yields definitions that record handler errors, and raises the first error on exit."""
     errors: list[BaseException] = []
-    transaction_errors: list[BaseException] = []
 
     def record_errors(job: Job) -> Iterator[None]:
         try:
             yield
         except BaseException as error:
-            if job._run.awaiting_tx:
-                transaction_errors.append(error)
-            elif not isinstance(unwrap_exception_group(error), RetryIn | Discard):
+            if not isinstance(unwrap_exception_group(error), RetryIn | Discard):
                 errors.append(error)
             raise
 
@@ -193,11 +190,7 @@ def _reraise_handler_errors(definitions: Definitions, ignore_errors: bool) -> It
     }
     for definition in wrapped.values():
         definition.around_job += build_chain([record_errors])
-    try:
-        yield wrapped
-    finally:
-        if transaction_errors:  # this has more detail than the error from _wait_idle()
-            raise transaction_errors[0]
+    yield wrapped
     if errors and not ignore_errors:
         raise errors[0]
 
@@ -246,7 +239,7 @@ def _wait_idle(
         (idle,) = db.execute(_WAIT_IDLE_SQL, (queues, until)).fetchall()[0]
         health = worker.health()
         if (error := worker._slots.last_transaction_error) is not None:
-            raise RuntimeError(error)
+            raise error
         if until is not None and health["unknown"]:  # unhandled jobs would be retried forever
             raise LookupError(f"no handler for jobs named {', '.join(health['unknown'])}")
         if idle:

@@ -210,6 +210,7 @@ class JobRun(Lifecycle):
         "timeout_ms",
         "token",
         "tx_deadline",
+        "tx_error",
         "updates",
         "waiting_since",
         "worker_task",
@@ -286,6 +287,7 @@ class JobRun(Lifecycle):
         self.finishing_in_tx = False
         self.missed_by_heartbeat = False  # a heartbeat found the lease gone while finishing_in_tx
         self.awaiting_tx = False  # the handler can't start until it gets its transaction
+        self.tx_error: BaseException | None = None  # raised while beginning the transaction
         self.released_without_tx = False
         self.rests_slot = False  # the next job would probably not get its transaction either
         # Tells the worker that `awaiting_tx` or `finishing_in_tx` has changed. None in tests that

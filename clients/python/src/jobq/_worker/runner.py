@@ -392,6 +392,7 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
     if run.abort_reason == "stop":
         return Release()
     if run.awaiting_tx:
+        run.tx_error = error
         return Release(pool_error=format_headline(error))
     return RELEASE_UNHANDLED if isinstance(error, NoHandler) else LEASE_NOT_RENEWED
 
