@@ -180,7 +180,7 @@ BEGIN ATOMIC
 	),
 	-- Returns a row only if it is safe to check the shared-memory counters.
 	quiet AS MATERIALIZED (
-		SELECT pg_snapshot_xmax(pg_current_snapshot())::xid AS next_xid
+		SELECT pg_snapshot_xmax(pg_current_snapshot()) AS next_xid
 		WHERE now() = statement_timestamp()
 			AND pg_current_xact_id_if_assigned() IS NULL
 			AND NOT EXISTS (SELECT FROM pg_snapshot_xip(pg_current_snapshot()))
@@ -881,7 +881,8 @@ BEGIN ATOMIC
 	WHERE (c.c).exact
 		AND ((c.c).ready, (c.c).delayed, (c.c).suspended, (c.c).pending, (c.c).active, (c.c).dead)
 			IS DISTINCT FROM (t.ready, t.delayed, t.suspended, t.pending, t.active, t.dead)
-		AND age(c.next_xid) = 0;
+		-- The aggregate reads every queue's counters before age() fetches the next XID.
+		AND (SELECT age(max(a.next_xid)::xid) FROM counts a) = 0;
 END;
 COMMENT ON FUNCTION jobq.verify IS
 'Checks jobq''s data for corruption. Returns one row per inconsistency, where `rule` names the
