@@ -87,9 +87,9 @@ class Signals(TransactionTestCase):
                 taken += take(worker)
             return taken
 
-        def record(db, sql, *values, timeout):
+        def record(db, sql, *values, **options):
             sent.append(sql)
-            return query(db, sql, *values, timeout=timeout)
+            return query(db, sql, *values, **options)
 
         tasks = [echo.enqueue("x" * 2000) for _ in range(count)]
         with (
