@@ -4,6 +4,7 @@ import dataclasses
 from unittest import mock
 
 import jobq
+from django.core.management import call_command
 from django.db import OperationalError, connection, transaction
 from django.test import TransactionTestCase
 from jobq._job.actions import Action
@@ -112,7 +113,7 @@ class Signals(TransactionTestCase):
 
         result = charge.enqueue("ada", 1)
         with mock.patch.object(transaction.Atomic, "__enter__", fail_once):
-            work()
+            call_command("jobq_worker", "--max-jobs=1", verbosity=0)  # the release delays the job
         self.assertEqual((errors, len(started), len(finished)), ([], 1, 1))
         self.assertEqual((stored(result).status, stored(result).attempts), ("SUCCESSFUL", 1))
 
