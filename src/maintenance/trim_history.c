@@ -3,9 +3,9 @@
  * trim_history.c
  *		Deletes expired history, old dead jobs, and other rows that are no longer needed.
  *
- * A pass covers the history table rings, history_far, group rate limits and dead jobs, doing a
- * bounded amount of work per transaction. It also works out when the next pass will be needed, so
- * that an idle database can go without a scheduler until then.
+ * A pass covers the history table rings, history_far, group rate limits, received outbox rows and
+ * dead jobs, doing a bounded amount of work per transaction. It also works out when the next pass
+ * will be needed, so that an idle database can go without a scheduler until then.
  *
  * Ring tables are emptied with TRUNCATE. We acquire the lock only if nobody else is using the
  * table, so that job completions and pg_dump never queue up behind our lock request.
@@ -41,6 +41,7 @@ typedef enum TrimStage
 	STAGE_HISTORY_RINGS, /* truncate expired history tables */
 	STAGE_HISTORY_FAR,   /* delete from history_far */
 	STAGE_RATES,         /* delete obsolete group rate limit state */
+	STAGE_OUTBOX,        /* delete old received outbox rows */
 	STAGE_DAILY,         /* see trim_daily() */
 	STAGE_DEAD_LETTERS   /* delete old dead jobs */
 } TrimStage;
@@ -57,7 +58,8 @@ static int current_part;         /* last history table processed in this pass */
  * next DELETE starts here, to avoid rescanning dead index entries.
  */
 static TimestampTz deleted_up_to;
-static int32 current_queue_id; /* queue being trimmed, or 0 for history_far */
+static int32 current_queue_id;           /* queue being trimmed, or 0 for history_far */
+static TimestampTz outbox_deleted_up_to; /* like deleted_up_to, but for jobq.outbox */
 
 /*
  * Schedule periodic passes while the database is active. The previous pass couldn't account for
@@ -265,7 +267,7 @@ trim_group_rates(void)
 
 	if (!try_lock_for_delete(TABLE_GROUP_RATE) || !try_lock_for_delete(TABLE_COOL_DOWN))
 	{
-		stage = STAGE_DAILY;
+		stage = STAGE_OUTBOX;
 		return;
 	}
 	spi_begin(&scope);
@@ -277,19 +279,52 @@ trim_group_rates(void)
 		next = DatumGetTimestampTz(spi_value(0, 1, &isnull));
 		if (!isnull)
 			request_pass_at(next);
-		stage = STAGE_DAILY;
+		stage = STAGE_OUTBOX;
 	}
 	spi_end(&scope);
 }
 
 /*
- * Delete obsolete rows that can only be found by sequential scans. We do this once a day, and track
- * the last run in shared memory because a scheduler may live for only a few seconds.
- *
- * - Signals for jobs that are neither live nor dead. Finishing a job normally deletes its signals,
- *   but skips any that are locked by another transaction.
- * - Outbox rows received from other databases more than OUTBOX_RETENTION_USECS ago. Until then, we
- *   need them to deduplicate resent jobs and to resolve "after" references.
+ * Delete outbox rows that were received more than OUTBOX_RETENTION_USECS ago. Until then, we need
+ * them to deduplicate resent jobs and to resolve "after" references. Keeping them longer is
+ * harmless, so they are no reason to wake up an idle database.
+ */
+static void
+trim_outbox(void)
+{
+	static SpiStatement delete_received = {
+		.sql = "WITH d AS (DELETE FROM jobq.outbox WHERE ctid = ANY (ARRAY(SELECT ctid"
+			   " FROM jobq.outbox WHERE received_at < $1 AND received_at >= $2 AND error IS NULL"
+			   " ORDER BY received_at LIMIT 1000 FOR UPDATE SKIP LOCKED)) RETURNING received_at)"
+			   " SELECT count(*), max(received_at) FROM d",
+		.expected = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID}};
+	Datum values[] = {TimestampTzGetDatum(clock_now() - OUTBOX_RETENTION_USECS),
+					  TimestampTzGetDatum(outbox_deleted_up_to)};
+	SpiScope scope;
+	bool isnull;
+
+	if (!try_lock_for_delete(TABLE_OUTBOX))
+	{
+		stage = STAGE_DAILY;
+		return;
+	}
+	spi_begin(&scope);
+	spi_force_index_scans();
+	(void) spi_run(&delete_received, values, NULL);
+	if (spi_int64(0, 1) == MAX_ROWS_PER_DELETE)
+		outbox_deleted_up_to = DatumGetTimestampTz(spi_value(0, 2, &isnull));
+	else
+		stage = STAGE_DAILY;
+	spi_end(&scope);
+}
+
+/*
+ * Delete the signals of jobs that are neither live nor dead. Finishing a job normally deletes its
+ * signals, but skips any that are locked by another transaction. Only a sequential scan can find
+ * them, so we do this once a day, and track the last run in shared memory because a scheduler may
+ * live for only a few seconds.
  *
  * This also runs in the first pass after a restart or promotion, so we save the new ID and token
  * high-water marks here.
@@ -307,15 +342,8 @@ trim_daily(DbSlot *db)
 		.expected = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
-	static SpiStatement delete_received = {
-		.sql = "DELETE FROM jobq.outbox WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.outbox"
-			   " WHERE received_at < $1 AND error IS NULL LIMIT 1000 FOR UPDATE SKIP LOCKED))",
-		.expected = SPI_OK_DELETE,
-		.nargs = 1,
-		.argtypes = {TIMESTAMPTZOID}};
 	TimestampTz now = clock_now();
 	Datum cutoff = TimestampTzGetDatum(now - USECS_PER_HOUR);
-	bool more = false;
 
 	/* If last_daily_trim is in the future, the clock went backwards, so don't trust it. */
 	if (db->last_daily_trim <= now && now - db->last_daily_trim < USECS_PER_DAY)
@@ -325,12 +353,8 @@ trim_daily(DbSlot *db)
 	}
 	if (try_lock_for_delete(TABLE_ORIGIN))
 		id_save_high_water_marks();
-	if (try_lock_for_delete(TABLE_STEP))
-		more = spi_run_standalone(&delete_signals, &cutoff, NULL) == MAX_ROWS_PER_DELETE;
-	cutoff = TimestampTzGetDatum(now - OUTBOX_RETENTION_USECS);
-	if (try_lock_for_delete(TABLE_OUTBOX))
-		more |= spi_run_standalone(&delete_received, &cutoff, NULL) == MAX_ROWS_PER_DELETE;
-	if (more)
+	if (try_lock_for_delete(TABLE_STEP) &&
+		spi_run_standalone(&delete_signals, &cutoff, NULL) == MAX_ROWS_PER_DELETE)
 		return; /* continue in the next transaction */
 	db->last_daily_trim = now;
 	stage = STAGE_DEAD_LETTERS;
@@ -446,6 +470,7 @@ trim_history_run(TaskContext *task)
 		earliest_needed_at = DT_NOEND;
 		current_queue_id = -1;
 		current_part = -1;
+		outbox_deleted_up_to = DT_NOBEGIN;
 		stage = STAGE_HISTORY_RINGS;
 	}
 	if (stage <= STAGE_HISTORY_FAR && retain_until > clock_now())
@@ -469,6 +494,9 @@ trim_history_run(TaskContext *task)
 				break;
 			case STAGE_RATES:
 				trim_group_rates();
+				break;
+			case STAGE_OUTBOX:
+				trim_outbox();
 				break;
 			case STAGE_DAILY:
 				trim_daily(task->db);

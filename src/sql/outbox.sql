@@ -29,6 +29,7 @@ CREATE TABLE jobq.outbox (
 	PRIMARY KEY (source, id, enqueued_at, sender)
 );
 CREATE INDEX outbox_error ON jobq.outbox (sender, received_at) WHERE error IS NOT NULL;
+CREATE INDEX outbox_received ON jobq.outbox (received_at) WHERE error IS NULL;
 -- Index hashes of the keys, because a sender could supply a key that is too long for an index.
 CREATE INDEX outbox_refused_group ON jobq.outbox (hashtext(options ->> 'group_key'), received_at)
 	WHERE error IS NOT NULL;

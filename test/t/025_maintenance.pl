@@ -495,21 +495,22 @@ sql("SELECT jobq.signal(job, 'go') FROM unnest(ARRAY[$waiting, $gone]) job");
 sql("INSERT INTO jobq_internal.step
 	SELECT 1, kind, name, token, at FROM jobq_internal.step WHERE job_id = $gone"
 );
+# Rows 4 and 5 are too old, but 5 was rejected. There are enough copies of 4 for several batches.
 sql(q{INSERT INTO jobq.outbox (sender, source, id, enqueued_at, received_at, error)
 	SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days',
 		CASE n WHEN 5 THEN 'refused' END
-	FROM generate_series(1, 5) n});
+	FROM generate_series(1, 5) n, generate_series(1, CASE n WHEN 4 THEN 2500 ELSE 1 END)});
+my $outbox_reads = q{SELECT seq_tup_read FROM pg_stat_all_tables WHERE relname = 'outbox'};
 sql(q{UPDATE jobq_internal.step SET at = now() - interval '2 hours' WHERE kind IN ('i', 'm')});
 $node->restart;
 sql(q{SELECT jobq.enqueue('awake', delay => '10 ms')});
-becomes(
-	q{SELECT NOT EXISTS (SELECT FROM jobq_internal.step WHERE job_id = 1)
-		AND (SELECT count(*) FROM jobq.outbox) < 5},
-	'orphaned signals and old outbox rows are deleted');
+becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.step WHERE job_id = 1)},
+	'orphaned signals are deleted');
 is( sql('SELECT string_agg(job_id::text, \' \' ORDER BY job_id) FROM jobq.signals'),
 	"$waiting $gone",
 	'signals for live jobs are retained');
-poll_until('the outbox is trimmed', 'SELECT count(*) = 4 FROM jobq.outbox');
+$node->restart;    # flushes the scheduler's statistics
+is(sql($outbox_reads), 0, 'trimming the outbox needs no sequential scan');
 is(sql('SELECT string_agg(id::text, \' \' ORDER BY id) FROM jobq.outbox'),
 	'1 2 3 5', 'recent and rejected outbox rows are retained');
 verify_ok($node, 'verify() passes at the end');
