@@ -254,38 +254,6 @@ class TwoDatabases(TransactionTestCase):
         self.assertFalse(Order.objects.exists())
 
 
-class Outbox(SimpleTestCase):
-    def test_project_works_with_an_outbox_in_place_of_the_extension(self):
-        name = f"shop_outbox_{os.getpid()}"
-        server = self.enterContext(psycopg.connect(dbname="postgres", autocommit=True))
-        server.execute(f"CREATE DATABASE {name}")
-        self.addCleanup(server.execute, f"DROP DATABASE {name}")
-        with psycopg.connect(dbname=name, autocommit=True) as managed:
-            managed.execute((HERE.parents[4] / "tools/jobq-outbox.sql").read_text())
-        program = """if True:
-            import django
-            django.setup()
-            from django.core.management import call_command
-            from django.db import transaction
-            from jobq.django import admin
-            from shop.tasks import confirm, misbehave
-
-            call_command("migrate", "jobq", verbosity=0)
-            assert admin._databases() == []
-            with transaction.atomic():
-                confirm.enqueue("rolled back")
-                transaction.set_rollback(True)
-            confirm.enqueue("ada")
-            misbehave.enqueue("key")
-            """
-        env = {**os.environ, "SHOP_DATABASE": name, "DJANGO_SETTINGS_MODULE": "shop.settings"}
-        subprocess.run([sys.executable, "-B", "-c", program], cwd=HERE.parent, env=env, check=True)
-        with psycopg.connect(dbname=name) as managed:
-            query = "SELECT options ->> 'name', options ->> 'unique_key' FROM jobq.outbox"
-            expected = [("shop.tasks.confirm", None), ("shop.tasks.misbehave", mock.ANY)]
-            self.assertEqual(managed.execute(query + " ORDER BY id DESC").fetchall(), expected)
-
-
 class Producer(TransactionTestCase):
     def test_enqueueing_does_not_import_the_worker(self):
         program = (

@@ -1,0 +1,73 @@
+"""The project with an outbox, set up with the code in doc/operations/managed-postgresql.md."""
+
+import os
+import pathlib
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+from unittest import mock
+
+import psycopg
+from django.test import SimpleTestCase
+
+HERE = pathlib.Path(__file__).parent
+ROOT = HERE.parents[4]
+
+SETTINGS = """
+from shop.settings import *
+MIGRATION_MODULES = {{"shop": None}}  # its migration creates queues, which an outbox cannot
+{example}
+DATABASES["jobs"] |= {{"HOST": "", "NAME": "{database}"}}
+for backend in TASKS.values():
+    backend["QUEUES"] = ["default", "billing"]
+"""
+
+ENQUEUE = """
+from django.db import transaction
+from jobq.django import admin
+from shop.tasks import confirm, misbehave
+
+assert admin._databases() == ["jobs"]
+with transaction.atomic():
+    confirm.enqueue("rolled back")
+    transaction.set_rollback(True)
+confirm.enqueue("ada")
+misbehave.enqueue("key")
+confirm.using(backend="jobs").enqueue("grace")  # as if it had arrived through the outbox
+"""
+
+
+class Outbox(SimpleTestCase):
+    def create_database(self, purpose):
+        name = f"shop_{purpose}_{os.getpid()}"
+        server = self.enterContext(psycopg.connect(dbname="postgres", autocommit=True))
+        server.execute(f"CREATE DATABASE {name}")
+        self.addCleanup(server.execute, f"DROP DATABASE {name}")
+        return self.enterContext(psycopg.connect(dbname=name, autocommit=True))
+
+    def test_project_works_with_an_outbox_in_place_of_the_extension(self):
+        page = (ROOT / "doc/operations/managed-postgresql.md").read_text()
+        example, commands = re.findall(r"^```\w+ suite=django\n(.*?)^```", page, re.S | re.M)
+        *migrations, worker = (shlex.split(line)[1:] for line in commands.splitlines())
+        managed, jobs = self.create_database("managed"), self.create_database("jobs")
+        managed.execute((ROOT / "tools/jobq-outbox.sql").read_text())
+        directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        settings = SETTINGS.format(example=example, database=jobs.info.dbname)
+        (directory / "with_outbox.py").write_text(settings)
+        env = os.environ | {
+            "SHOP_DATABASE": managed.info.dbname,
+            "PYTHONPATH": f"{directory}:{os.environ['PYTHONPATH']}",
+        }
+
+        enqueue = ["manage.py", "shell", "--command", ENQUEUE]
+        for arguments in (*migrations, enqueue, [*worker, "--until-empty"]):
+            command = [sys.executable, "-B", *arguments, "--settings=with_outbox", "--verbosity=0"]
+            subprocess.run(command, cwd=HERE.parent, env=env, check=True)
+
+        query = "SELECT options ->> 'name', options ->> 'unique_key' FROM jobq.outbox"
+        expected = [("shop.tasks.confirm", None), ("shop.tasks.misbehave", mock.ANY)]
+        self.assertEqual(managed.execute(query + " ORDER BY id DESC").fetchall(), expected)
+        results = jobs.execute("SELECT result FROM jobq.jobs").fetchall()
+        self.assertEqual(results, [("confirmed to grace",)])
