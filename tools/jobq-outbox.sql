@@ -376,6 +376,10 @@ BEGIN
 	WHERE enqueued_at < clock_timestamp() - interval '3 days' AND age(xmin) > received;
 	WITH sent AS (DELETE FROM jobq.outbox RETURNING *)
 	INSERT INTO jobq.outbox OVERRIDING SYSTEM VALUE SELECT * FROM sent ORDER BY id DESC;
+	-- Tell the receiver that it is up to date. The publication only sends the INSERT.
+	INSERT INTO jobq.outbox (id, queue, payload, options) OVERRIDING SYSTEM VALUE
+		VALUES (0, '', '{}', '{}');
+	DELETE FROM jobq.outbox WHERE id = 0;
 	IF usable IS NOT TRUE THEN
 		ALTER SEQUENCE jobq.outbox_trimmed RESTART; -- transactional, unlike setval()
 	END IF;

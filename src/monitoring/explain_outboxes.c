@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * explain_outboxes.c
- *		Outbox checks for problems(): stalled outboxes and rejected jobs.
+ *		Outbox checks for problems(): stalled outboxes, and missing or rejected jobs.
  *
  * When a subscription's apply worker fails, PostgreSQL restarts it, and it hits the same row again.
  * Such a failure loop has two possible symptoms. If the worker fails quickly, it is rarely
@@ -31,11 +31,16 @@ enum
 	COLUMN_ERRORS,
 	COLUMN_STARTED,
 	COLUMN_BUSY_SINCE,
+	COLUMN_NEEDS_RESEND,
 	COLUMN_NUM_REJECTED,
 	COLUMN_FIRST_REJECTED_AT
 };
 
 #define MAX_REJECTED_COUNTED 10000
+
+#define LOST_SLOT_ADVICE                                                      \
+	"If its replication slot was lost, call jobq.receive_outbox() here, and " \
+	"then jobq.publish_outbox() in the source database"
 
 /* Fetch a value from the SPI result, treating null as 0. */
 static Datum
@@ -70,10 +75,10 @@ outbox_stall_reason(uint64 row, int64 min_wait)
 					 now - DatumGetTimestampTz(column_or_zero(row, COLUMN_STARTED)) < min_wait;
 
 	if (!DatumGetBool(column_or_zero(row, COLUMN_ENABLED)))
-		return "its subscription is disabled";
+		return "its subscription is disabled. " LOST_SLOT_ADVICE;
 	if (!DatumGetBool(column_or_zero(row, COLUMN_CONNECTED)))
 		return "its subscription is disconnected or keeps failing. See the server log for"
-			   " details";
+			   " details. " LOST_SLOT_ADVICE;
 	if (busy_since == 0 || now - busy_since < USECS_PER_SEC)
 		return NULL;
 	if (restarted)
@@ -98,6 +103,14 @@ explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
 		list->reasons[list->count - 1].key = name;
 		list->reasons[list->count - 1].since =
 			DatumGetTimestampTz(column_or_zero(row, COLUMN_BUSY_SINCE));
+	}
+	if (DatumGetBool(column_or_zero(row, COLUMN_NEEDS_RESEND)))
+	{
+		reason_add(list, "outbox_incomplete",
+				   "Jobs from outbox \"%s\" may be missing, because this server was promoted or"
+				   " restored. Call jobq.publish_outbox(%s) in the source database to resend them.",
+				   name, quote_literal_cstr(name));
+		list->reasons[list->count - 1].key = name;
 	}
 	if (nrejected > 0)
 	{

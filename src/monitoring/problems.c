@@ -149,6 +149,7 @@ static const ProblemKind problem_kinds[] = {
 	{"unconfirmed_handler", SEVERITY_CRITICAL, true, NULL},
 	{"unusable_handler", SEVERITY_CRITICAL, false, NULL},
 	{"outbox_stalled", SEVERITY_CRITICAL, true, NULL},
+	{"outbox_incomplete", SEVERITY_CRITICAL, false, NULL},
 	{"outbox_refused", SEVERITY_CRITICAL, true, NULL},
 	{"read_only", SEVERITY_CRITICAL, true, NULL},
 	{"locked_jobs", SEVERITY_CRITICAL, false, NULL},

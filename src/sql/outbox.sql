@@ -8,11 +8,14 @@
 
 CREATE TABLE jobq_internal.outbox_sender (
 	name text PRIMARY KEY,
-	role jobq_internal.role NOT NULL
+	role jobq_internal.role NOT NULL,
+	timeline text
 );
 SELECT pg_catalog.pg_extension_config_dump('jobq_internal.outbox_sender', '');
 COMMENT ON TABLE jobq_internal.outbox_sender IS
-'Subscriptions created by receive_outbox(), each with the role that enqueues its jobs.';
+'Subscriptions created by receive_outbox(), each with the role that enqueues its jobs.
+timeline is the WAL timeline on which jobs were received, or NULL if a synchronous standby has them
+too. If the server is now on another timeline, a failover or restore may have lost some.';
 
 CREATE TABLE jobq.outbox (
 	source      uuid NOT NULL,
@@ -47,7 +50,8 @@ Columns:
   backup reuses IDs.
 - job_id: The job''s ID in this database.
 - sender: The subscription that delivered the job.
-- error: Why the job was rejected, if it was. Its payload is kept for retry_outbox().
+- error: Why the job was rejected, if it was, with any hint on a second line. Its payload is kept
+  for retry_outbox().
 
 If a job reserved its key with unique_for, the row also retains its unique_key and unique_for
 options.';
@@ -102,6 +106,7 @@ DECLARE
 	unique_for interval;
 	after bigint[];
 	began timestamptz := jobq.clock();
+	hint text;
 BEGIN
 	IF sender_role IS NULL THEN
 		RAISE EXCEPTION 'no role is configured for outbox "%"',
@@ -179,12 +184,39 @@ EXCEPTION WHEN OTHERS THEN
 	END IF;
 	RAISE WARNING 'outbox job % from database % was rejected: %', o.id, o.source, SQLERRM
 		USING HINT = 'Fix the problem, then call jobq.retry_outbox().';
-	o.error := SQLERRM;
+	GET STACKED DIAGNOSTICS hint = PG_EXCEPTION_HINT;
+	o.error := concat(SQLERRM, E'\nHINT: ' || nullif(hint, ''));
 	RETURN o;
 END
 $$;
 COMMENT ON FUNCTION jobq_internal.enqueue_received IS
 'Internal: enqueues a job received from another database and returns its updated row.';
+
+-- The sender considers a row delivered once we have committed it, even if our standby lacks it.
+--
+-- If there is a synchronous standby, make the transaction wait for it. Subscriptions don't by
+-- default, and we leave it at that otherwise, because a flush per transaction is slow. Instead we
+-- record the timeline, so that problems() can tell when a failover calls for a resend.
+CREATE FUNCTION jobq_internal.prepare_for_failover(o jobq.outbox, is_resend boolean) RETURNS void
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	current_timeline text := left(pg_walfile_name(pg_current_wal_lsn()), 8);
+	new_timeline text := current_timeline;
+BEGIN
+	IF current_setting('synchronous_standby_names') <> '' THEN
+		new_timeline := NULL;
+		IF current_setting('synchronous_commit') IN ('off', 'local') THEN
+			SET LOCAL synchronous_commit = on;
+		END IF;
+	END IF;
+	UPDATE jobq_internal.outbox_sender s SET timeline = new_timeline
+	WHERE s.name = o.sender AND s.timeline IS DISTINCT FROM new_timeline
+		AND (is_resend OR s.timeline IS NULL OR s.timeline = current_timeline);
+END
+$$;
+COMMENT ON FUNCTION jobq_internal.prepare_for_failover IS
+'Internal: ensures that a failover either keeps a received job, or is reported by problems().';
 
 -- This trigger runs in the same transaction that records replication progress, so each job is
 -- enqueued exactly once. publish_outbox() resends rows, so we skip any that we already have.
@@ -219,17 +251,19 @@ BEGIN
 		RAISE EXCEPTION 'cannot receive outbox jobs because jobq.enabled is off'
 			USING ERRCODE = 'object_not_in_prerequisite_state';
 	END IF;
-	IF EXISTS (
+	-- Overwrite any values that the sender supplied for these columns.
+	NEW.sender := subscription;
+	NEW.received_at := clock_timestamp();
+	NEW.job_id := NULL;
+	-- publish_outbox() marks a resend with ID 0, which is not a job.
+	PERFORM jobq_internal.prepare_for_failover(NEW, is_resend => NEW.id = 0);
+	IF NEW.id = 0 OR EXISTS (
 		SELECT FROM jobq.outbox o JOIN jobq_internal.outbox_sender s ON s.name = o.sender
 		WHERE o.source = NEW.source AND o.id = NEW.id AND o.enqueued_at = NEW.enqueued_at
 			AND s.role = sender_role)
 	THEN
 		RETURN NULL;
 	END IF;
-	-- Overwrite any values that the sender supplied for these columns.
-	NEW.sender := subscription;
-	NEW.received_at := clock_timestamp();
-	NEW.job_id := NULL;
 	-- The scheduler deletes received rows after 30 days (see trim_history.c), so we can't tell
 	-- whether an older job is a duplicate.
 	IF NEW.enqueued_at < NEW.received_at - interval '30 days' THEN
@@ -296,6 +330,8 @@ it discarded. Jobs that were not rejected are ignored. Requires a superuser.';
 CREATE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAULT 'jobq_outbox')
 	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+	old_timeline text;
 BEGIN
 	PERFORM jobq.metrics(); -- raises an error if jobq is not usable in this database
 	IF connection IS NULL OR role IS NULL OR name IS NULL THEN
@@ -308,14 +344,15 @@ BEGIN
 			HINT = 'The name must start with "jobq_outbox" and consist of at most 63 lowercase '
 				'letters, digits, and underscores.';
 	END IF;
-	DELETE FROM jobq_internal.outbox_sender s WHERE s.name = receive_outbox.name;
+	DELETE FROM jobq_internal.outbox_sender s WHERE s.name = receive_outbox.name
+		RETURNING s.timeline INTO old_timeline;
 	IF NOT EXISTS (SELECT FROM pg_roles r WHERE r.rolname::text = role) THEN
 		RAISE EXCEPTION 'role "%" does not exist', role
 			USING ERRCODE = 'undefined_object',
 			HINT = 'Create a role for the application, and grant it access with '
 				'jobq.grant_queue().';
 	END IF;
-	INSERT INTO jobq_internal.outbox_sender VALUES (name, role);
+	INSERT INTO jobq_internal.outbox_sender VALUES (name, role, old_timeline);
 	IF EXISTS (
 		SELECT FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
 		WHERE s.subname = name AND d.datname = current_database())
@@ -353,12 +390,14 @@ exist.';
 
 CREATE FUNCTION jobq_internal.outboxes()
 	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,
-		started timestamptz, busy_since timestamptz)
+		started timestamptz, busy_since timestamptz, needs_resend boolean)
 	LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
 SELECT s.subname::text, o.role::text, s.subenabled, w.pid IS NOT NULL,
 	coalesce(e.apply_error_count, 0), a.backend_start,
-	CASE a.state WHEN 'active' THEN a.state_change END
+	CASE a.state WHEN 'active' THEN a.state_change END,
+	CASE WHEN NOT pg_is_in_recovery()
+		THEN o.timeline <> left(pg_walfile_name(pg_current_wal_lsn()), 8) END IS TRUE
 FROM pg_subscription s
 	JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
 	LEFT JOIN jobq_internal.outbox_sender o ON o.name = s.subname
@@ -373,4 +412,4 @@ WHERE s.subpublications @> '{jobq_outbox}';
 END;
 COMMENT ON FUNCTION jobq_internal.outboxes IS
 'Internal: lists outbox subscriptions. started is when the apply process started, and busy_since is
-when it began its current transaction.';
+when it began its current transaction. needs_resend means that a failover may have lost jobs.';

@@ -112,8 +112,9 @@ subtest "an outbox cannot enqueue to another application's queue" => sub {
 	app('evil',
 		q{SELECT jobq.enqueue('shop', '"theirs"', unique_key => 'k', on_conflict => 'replace')});
 	applied('evil');
-	is( sql('SELECT error FROM jobq.outbox WHERE error IS NOT NULL'),
-		'permission denied for queue "shop"',
+	like(
+		sql('SELECT error FROM jobq.outbox WHERE error IS NOT NULL'),
+		qr/^permission denied for queue "shop"/,
 		"a job for another application's queue is rejected");
 	is(sql('SELECT jobq.retry_outbox(), current_user = session_user'),
 		'0|t', 'the job is still rejected when a superuser retries it');

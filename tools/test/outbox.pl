@@ -255,8 +255,10 @@ subtest 'rejected jobs' => sub {
 	app(q{SELECT jobq.enqueue('unknown', '"kept"'); SELECT jobq.enqueue('orders', '"after it"')});
 	arrived('a rejected job does not block later jobs', 2);
 	is( sql(q{SELECT queue, payload, error, job_id FROM jobq.outbox WHERE error IS NOT NULL}),
-		'unknown|"kept"|permission denied for queue "unknown"|',
-		'a rejected job is retained with its error');
+		qq{unknown|"kept"|permission denied for queue "unknown"\n}
+		  . 'HINT: Check that the queue exists, and ask its owner to grant you the "enqueue" '
+		  . 'privilege with jobq.grant_queue().|',
+		'a rejected job is retained with its error and hint');
 	like(
 		sql('SELECT jobq.metrics()'),
 		qr/^jobq_outbox_refused 1$/m,
