@@ -2,7 +2,7 @@
 # Runs the code in doc/operations/sharding.md on several servers, as README.md in this directory
 # describes. The last line is "N passed, N failed".
 #
-#	run.sh SCRIPT [--jobs N]    SCRIPT is a suite in this directory, or bench/citus.py
+#	run.sh SCRIPT [--jobs N]    SCRIPT is a suite in this directory
 set -eu
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 exec </dev/null

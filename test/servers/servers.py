@@ -74,16 +74,12 @@ class Server:
     def postmaster(self):
         return int((self.data / "postmaster.pid").read_text().split()[0])
 
-    def pids(self):
-        """Returns the PIDs of the postmaster's children, followed by its own."""
-        postmaster = self.postmaster()
-        children = subprocess.run(["pgrep", "-P", str(postmaster)], stdout=subprocess.PIPE)
-        return [*map(int, children.stdout.split()), postmaster]
-
     def signal_all(self, number):
         """Sends a signal to all of the server's processes."""
-        os.kill(self.postmaster(), signal.SIGSTOP)  # so that it cannot fork another child
-        for pid in self.pids():
+        postmaster = self.postmaster()
+        os.kill(postmaster, signal.SIGSTOP)  # so that it cannot fork another child
+        children = subprocess.run(["pgrep", "-P", str(postmaster)], stdout=subprocess.PIPE)
+        for pid in [*map(int, children.stdout.split()), postmaster]:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
 
