@@ -5,8 +5,17 @@ import os
 import subprocess
 
 import app
-from citus_cluster import PROBLEMS, Cluster, run_on_nodes
-from load import COMPLETED, DATABASES, check, check_progress, run_suite, stop_and_hang
+from citus_cluster import PROBLEMS, Cluster
+from load import (
+    COMPLETED,
+    DATABASES,
+    check,
+    check_invoices,
+    check_progress,
+    run_suite,
+    schedule_invoices,
+    stop_and_hang,
+)
 from servers import TMP
 
 
@@ -25,19 +34,21 @@ def check_backup(cluster, group):
 
 
 def check_problems(cluster):
-    """Leaves a dead job on one node, which the page's query must report."""
-    database, node = DATABASES[0], cluster.nodes[2]
-    node.sql(database, "SELECT jobq.enqueue('ledger', group_key => 'broken')")
-    node.sql(
-        database, "SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('ledger')"
+    """Leaves a dead job on the coordinator and on one node, which the page's query must report."""
+    database = DATABASES[0]
+    cluster.coordinator.sql(database, "SELECT jobq.create_queue('ledger')")
+    for server in cluster.coordinator, cluster.nodes[2]:
+        server.sql(database, "SELECT jobq.enqueue('ledger', group_key => %s)", server.name)
+        server.sql(
+            database, "SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('ledger')"
+        )
+    rows = cluster.coordinator.sql(database, PROBLEMS)
+    keys = {problem["key"] for _, _, result in rows for problem in json.loads(result or "[]")}
+    check(
+        keys >= {cluster.coordinator.name, cluster.nodes[2].name},
+        "the coordinator collects its own problems and the nodes'",
+        rows,
     )
-    results = run_on_nodes(cluster.coordinator, database, PROBLEMS)
-    ports = [
-        port
-        for port, problems in results.items()
-        if any(problem["key"] == "broken" for problem in json.loads(problems or "[]"))
-    ]
-    check(ports == [node.port], "the coordinator collects the nodes' problems", results)
 
 
 def test(load):
@@ -49,12 +60,15 @@ def test(load):
     load.start(cluster.urls, cluster.env)
     stop_and_hang(nodes[1], others=[nodes[2]])
 
+    schedule_invoices(cluster.node_of)
     cluster.add_node()
     cluster.set_up_nodes()
     check_progress([nodes[1], nodes[2]], "after a node is added")
     load.drain(nodes)
     load.stop()
     cluster.rebalance()
+    schedule_invoices(cluster.node_of)
+    check_invoices(nodes.values())
     load.start(cluster.urls, cluster.env)
     check_progress(nodes.values(), "after rebalancing")
     load.drain(nodes)

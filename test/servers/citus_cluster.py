@@ -14,15 +14,6 @@ SETTINGS = {
 }
 
 
-def run_on_nodes(coordinator, database, statements):
-    """Runs calls to run_command_on_workers(), and returns the last one's results by port."""
-    for statement in filter(str.strip, statements.split(";\n")):
-        rows = coordinator.sql(database, statement)
-        if not all(success for _, _, success, _ in rows):
-            raise RuntimeError(f"{statement} failed: {rows}")
-    return {port: result for _, port, _, result in rows}
-
-
 class Cluster:
     """A coordinator with distributed tables. `nodes` maps group IDs to servers."""
 
@@ -67,7 +58,16 @@ class Cluster:
     def set_up_nodes(self):
         settings = f"SELECT * FROM run_command_on_workers($${QUEUE_SETTINGS}$$)"
         for database in DATABASES:
-            run_on_nodes(self.coordinator, database, NODE_SETUP + settings)
+            for statement in (NODE_SETUP + settings).split(";\n"):
+                rows = self.coordinator.sql(database, statement)
+                if not all(success for _, _, success, _ in rows):
+                    raise RuntimeError(f"{statement} failed: {rows}")
+
+    def node_of(self, account):
+        """Returns the node that has this account's rows in the first database."""
+        query = """SELECT groupid FROM pg_dist_placement
+            WHERE shardid = get_shard_id_for_distribution_column('payments', %s::bigint)"""
+        return self.nodes[self.coordinator.value(DATABASES[0], query, account)]
 
     def rebalance(self):
         for database in DATABASES:

@@ -39,7 +39,8 @@ QUEUE_SETTINGS = """SELECT jobq.alter_queue('ledger', lease => '5 s', max_attemp
 COMPLETED = "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'"
 BLOCKED_HANDLERS = """SELECT count(*) FROM pg_stat_activity
     WHERE datname = current_database() AND wait_event = 'advisory' AND query ~ 'INTO ledger'"""
-SETUP, UNFINISHED = page_code("sql", "shards")
+SCHEDULE_INVOICE = "SELECT jobq.schedule('invoice:' || %s, 'at 2100-01-01 08:00', 'ledger')"
+SETUP, UNSCHEDULE, UNFINISHED = page_code("sql", "shards")
 
 parser = argparse.ArgumentParser()
 parser.add_argument(
@@ -109,10 +110,13 @@ class Load:
                 return
 
     def drain(self, shards):
-        """Stops the producers, and waits for the jobs with the page's query."""
+        """Stops the producers, deletes the schedules and waits for the jobs, as the page says."""
         self.stopping.set()
         for producer in self.producers:
             producer.join()
+        for server in shards.values():
+            for database in DATABASES:
+                server.sql(database, UNSCHEDULE)
         require(
             becomes(
                 lambda: (
@@ -184,6 +188,19 @@ def by_account(servers, database, table, order):
         for account, cents in server.sql(database, query):
             amounts[account].append(cents)
     return amounts
+
+
+def schedule_invoices(server_for):
+    """Creates a schedule for each account, on the server that server_for(account) returns."""
+    for account in ACCOUNTS:
+        server_for(account).sql(DATABASES[0], SCHEDULE_INVOICE, account)
+
+
+def check_invoices(servers):
+    query = "SELECT name FROM jobq.schedules"
+    names = sorted(name for server in servers for (name,) in server.sql(DATABASES[0], query))
+    expected = sorted(f"invoice:{account}" for account in ACCOUNTS)
+    check(names == expected, "each account has one schedule", names)
 
 
 def check_progress(servers, when, jobs=20, max_stall=TIMEOUT):

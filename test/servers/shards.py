@@ -1,7 +1,17 @@
 """Splits a queue across three plain servers, one of which is stopped and later hung."""
 
 import app
-from load import DATABASES, by_account, check, run_suite, set_up_shard, stop_and_hang
+from load import (
+    DATABASES,
+    SETUP,
+    by_account,
+    check,
+    check_invoices,
+    run_suite,
+    schedule_invoices,
+    set_up_shard,
+    stop_and_hang,
+)
 from servers import PlainServer
 
 
@@ -13,7 +23,13 @@ def test(load):
 
     load.start(lambda database: {n: server.url(database) for n, server in shards.items()})
     stop_and_hang(shards[1], others=[shards[0], shards[2]])
+    shards[1].sql(DATABASES[0], SETUP)  # also works in a database that has jobq and jobs
+
+    # The schedules move as they would if the third server had just been added.
+    schedule_invoices(lambda account: shards[account % 2])
     load.drain(shards)
+    schedule_invoices(lambda account: shards[account % 3])
+    check_invoices(shards.values())
     load.check_effects(shards, data_servers=shards.values())
     load.stop()
 
