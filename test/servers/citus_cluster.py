@@ -1,10 +1,12 @@
 """Sets up a Citus cluster with jobq, as the sharding page describes."""
 
+import itertools
+
 from app import page_code
 from load import DATABASES, QUEUE_SETTINGS, TABLES
 from servers import SOCKETS, PlainServer
 
-NODE_SETUP, PROBLEMS = page_code("sql", "citus")
+CREATE_EXTENSION, SETUP_2PC, FORCE_2PC, NODE_SETUP, PROBLEMS = page_code("sql", "citus")
 SETTINGS = {
     "shared_preload_libraries": "citus,jobq",
     "wal_level": "logical",  # for rebalancing
@@ -17,8 +19,10 @@ SETTINGS = {
 class Cluster:
     """A coordinator with distributed tables. `nodes` maps group IDs to servers."""
 
+    server_numbers = itertools.count()
+
     def __init__(self, node_count):
-        self.coordinator = self.new_server(0)
+        self.coordinator = self.new_server("jobq", "citus")  # a database that already had jobq
         self.nodes = {}
         for database in DATABASES:
             self.coordinator.sql(
@@ -30,7 +34,7 @@ class Cluster:
         for _ in range(node_count):
             self.add_node()
         for database in DATABASES:
-            self.coordinator.sql(database, "CREATE EXTENSION jobq")
+            self.coordinator.sql(database, CREATE_EXTENSION)
             self.coordinator.sql(database, TABLES)
             for table in "payments", "ledger":
                 self.coordinator.sql(
@@ -38,19 +42,17 @@ class Cluster:
                     "SELECT create_distributed_table(%s, 'account', shard_count => 12)",
                     table,
                 )
-        self.set_up_nodes()
 
-    @staticmethod
-    def new_server(number):
-        server = PlainServer(number, **SETTINGS)
+    def new_server(self, *extensions):
+        server = PlainServer(next(self.server_numbers), **SETTINGS)
         for database in DATABASES:
             server.sql("postgres", f"CREATE DATABASE {database}")
-            server.sql(database, "CREATE EXTENSION citus")
+            for extension in extensions:
+                server.sql(database, f"CREATE EXTENSION {extension}")
         return server
 
     def add_node(self):
-        group = len(self.nodes) + 1
-        node = self.nodes[group] = self.new_server(group)
+        node = self.nodes[len(self.nodes) + 1] = self.new_server("citus")
         for database in DATABASES:
             self.coordinator.sql(database, "SELECT citus_add_node(%s, %s)", node.host, node.port)
         return node
@@ -71,10 +73,12 @@ class Cluster:
 
     def rebalance(self):
         for database in DATABASES:
-            self.coordinator.sql(
-                database, "SELECT citus_rebalance_start(shard_transfer_mode => 'block_writes')"
-            )
+            self.coordinator.sql(database, "SELECT citus_rebalance_start()")
             self.coordinator.sql(database, "SELECT citus_rebalance_wait()")
+
+    def stop(self):
+        for server in self.coordinator, *self.nodes.values():
+            server.crash()
 
     def urls(self, database):
         return {group: node.url(database) for group, node in self.nodes.items()}

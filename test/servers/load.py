@@ -29,8 +29,10 @@ MAX_STALL = TIMEOUT / 6
 TABLES = """
     CREATE FUNCTION ledger_time() RETURNS timestamptz LANGUAGE sql
         AS 'SELECT pg_advisory_xact_lock_shared(1); SELECT clock_timestamp()';
-    CREATE TABLE payments (account bigint, cents int CHECK (cents > 0));
-    CREATE TABLE ledger (account bigint, cents int, at timestamptz DEFAULT ledger_time());
+    CREATE TABLE payments (account bigint, cents int CHECK (cents > 0),
+        PRIMARY KEY (account, cents));
+    CREATE TABLE ledger (account bigint, cents int, at timestamptz DEFAULT ledger_time(),
+        PRIMARY KEY (account, at));
     GRANT SELECT, INSERT ON payments, ledger TO app"""
 # Recover quickly from the faults, which use up attempts.
 QUEUE_SETTINGS = """SELECT jobq.alter_queue('ledger', lease => '5 s', max_attempts => 1000,
@@ -76,6 +78,7 @@ class Load:
         self.apps = {}
         self.last_cents = defaultdict(int)  # by (database, account)
         self.acknowledged = {database: {} for database in DATABASES}  # job ID: (account, cents)
+        self.failures = []  # of payments that were meant to commit
         self.stopping = threading.Event()
         self.producers = []
 
@@ -103,8 +106,10 @@ class Load:
             try:
                 job_id = int(self.apps[database].call("pay", account, cents))
                 self.acknowledged[database][job_id] = (account, cents)
-            except CommandFailed:
-                pass  # The payments table will show whether it committed.
+            except CommandFailed as error:
+                # The payments table will show whether it committed.
+                if cents > 0:
+                    self.failures.append((database, account, error))
             except Exception as error:
                 check(False, f"{database}: the client responds", repr(error))
                 return
@@ -153,7 +158,7 @@ class Load:
                 job_id: (number, in_sql)
                 for number, server in shards.items()
                 for job_id, in_sql in server.sql(
-                    database, "SELECT job_id, job_id >> 45 FROM jobq.jobs"
+                    database, "SELECT job_id, job_id >> 45 FROM jobq.jobs WHERE queue = 'ledger'"
                 )
             }
             check(
@@ -254,11 +259,11 @@ def stop_and_hang(victim, others):
     check_progress([victim], "after it resumes")
 
 
-def run_suite(test):
-    """Calls test(load), prints the logs if anything failed, and exits."""
-    load = Load()
+def run_suite(*tests):
+    """Calls each test(load) with a new Load, prints the logs if anything failed, and exits."""
     try:
-        test(load)
+        for test in tests:
+            test(Load())
     except Exception:
         check(False, "the test runs to its end", traceback.format_exc())
     logs = {log.name: log.read_text(errors="replace") for log in sorted(TMP.glob("*.log"))}

@@ -57,8 +57,8 @@ class Server:
     def url(self, database, user="app"):
         return f"postgresql://{user}@localhost:{self.port}/{database}?host={quote(self.host)}"
 
-    def connect(self, database):
-        return psycopg.connect(self.url(database, "postgres"), autocommit=True)
+    def connect(self, database, user="postgres"):
+        return psycopg.connect(self.url(database, user), autocommit=True)
 
     def sql(self, database, statements, *parameters):
         """Runs statements as a superuser, and returns the last one's rows."""
