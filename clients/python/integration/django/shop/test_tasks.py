@@ -357,6 +357,11 @@ class Setup(SimpleTestCase):
             with self.subTest(wrong), with_options(around_job=wrong, around_enqueue=wrong):
                 self.assertEqual([message.id for message in checks.run_checks()], ["jobq.E004"] * 2)
 
+    def test_system_check_requires_a_boolean_for_reuse_threads(self):
+        for value, expected in ((True, []), ("False", ["jobq.E005"])):
+            with with_options(reuse_threads=value):
+                self.assertEqual([message.id for message in checks.run_checks()], expected)
+
     def test_database_url_accepts_path_objects_in_options(self):
         with mock.patch.dict(connection.settings_dict["OPTIONS"], sslrootcert=pathlib.Path("/ca")):
             self.assertIn("sslrootcert=/ca", database_url("default"))

@@ -143,7 +143,7 @@ class Definition(BaseDefinition[P]):
         self.is_async = inspect.iscoroutinefunction(function)
         self.arity = _count_positional_params(self.name, function, tx is not None)
         self.bulk = self.resolve = self.on_finished = self.on_begin_failed = None
-        self.prefetches_job_info = False
+        self.prefetches_job_info = self.reuses_django_threads = False
         self.queue_options = {}
         self.format_error = lambda error: None
         self.pool: PoolInfo | None = None  # the handler's pool, if it can't be inferred from `tx`

@@ -82,6 +82,8 @@ class BaseDefinition(abc.ABC, Generic[P]):
     on_finished: Callable[[JobRun], None] | None
     # Whether to send Action.READ_JOB as soon as a job is claimed, for a framework adapter to use.
     prefetches_job_info: bool
+    # Whether to skip the new thread that each sync job gets under Django.
+    reuses_django_threads: bool
     # Called if `tx` fails to provide a connection. If it raises, its error is reported instead.
     on_begin_failed: Callable[[], None] | None
     # Formats an error in the framework's own style, or returns None to use the default format.

@@ -94,6 +94,8 @@ class Backend(_interface.BaseTaskBackend):
     - `database`: an alias in `DATABASES`. Defaults to `"default"`.
     - `holds_task_data`: set it to `True` if your tasks write to that database, to allow
       `atomic=True` on a database other than `"default"`.
+    - `reuse_threads`: set it to `True` to reuse the worker's threads and honor `CONN_MAX_AGE`, as a
+      WSGI server does. Thread-locals and connection state then outlive a task.
     - `around_job` and `around_enqueue`: lists of dotted paths to middleware.
     - Any setting of `jobq.create_queue`. New queues default to `max_attempts=1` and
       `on_dead="skip"`.
@@ -111,6 +113,7 @@ class Backend(_interface.BaseTaskBackend):
         self.database: str = self.queue_options.pop("database", DEFAULT_DB_ALIAS)
         holds_task_data = self.queue_options.pop("holds_task_data", False)
         self.task_database = self.database if holds_task_data is True else DEFAULT_DB_ALIAS
+        self.reuse_threads = self.queue_options.pop("reuse_threads", False)
         self._middleware = {
             option: self.queue_options.pop(option, []) for option in MIDDLEWARE_OPTIONS
         }
@@ -255,7 +258,7 @@ class Backend(_interface.BaseTaskBackend):
             "backend": self.alias,
         }
         # Avoid task.using() if possible. It needs a backend to validate the copy, and since each
-        # task runs in a new thread, Django would instantiate a new backend every time.
+        # task has its own context, Django would instantiate a new backend every time.
         if any(getattr(task, name) != value for name, value in options.items()):
             task = task.using(**options)
         result = TaskResult(
@@ -287,10 +290,9 @@ class Backend(_interface.BaseTaskBackend):
             message = f"{name} requires DATABASES[{self.database!r}] to be a PostgreSQL database."
             yield checks.Error(message, id="jobq.E002")
         known = QueueOptions.__annotations__.keys() - {"on_conflict"}
+        backend_options = ["database", "holds_task_data", "reuse_threads", *MIDDLEWARE_OPTIONS]
         for option in self.queue_options.keys() - known:
-            hint = option_hint(
-                option, ["database", "holds_task_data", *MIDDLEWARE_OPTIONS, *sorted(known)]
-            )
+            hint = option_hint(option, [*backend_options, *sorted(known)])
             yield checks.Error(
                 f"{name} has an unknown option {option!r}.", hint=hint, id="jobq.E003"
             )
@@ -299,6 +301,8 @@ class Backend(_interface.BaseTaskBackend):
                 self.middleware(option)
             except ImproperlyConfigured as error:
                 yield checks.Error(str(error), id="jobq.E004")
+        if not isinstance(self.reuse_threads, bool):
+            yield checks.Error(f"reuse_threads in {name} must be True or False.", id="jobq.E005")
 
 
 def backends_for_database(database: str) -> list[Backend]:

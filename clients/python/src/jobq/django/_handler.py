@@ -85,6 +85,7 @@ def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[
     handler.resolve = resolve
     handler.on_finished = on_finished
     handler.prefetches_job_info = True
+    handler.reuses_django_threads = backend.reuse_threads is True
     return handler
 
 
@@ -117,7 +118,7 @@ def _require_job(lookup: JobLookup) -> JobInfo:
 
 
 class _TaskAttempt:
-    """A single attempt to run a task, in a dedicated thread."""
+    """A single attempt to run a task."""
 
     def __init__(self, backend: Backend, run: JobRun) -> None:
         self._backend = backend

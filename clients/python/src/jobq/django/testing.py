@@ -19,7 +19,7 @@ __all__ = ["reset_tasks", "run_tasks"]
 def run_tasks(ahead: Interval | None = None, *, backend: str = "default") -> None:
     """Runs all ready tasks one at a time, including the tasks that they enqueue.
 
-    Each task gets its own thread, as in a worker, but shares the test's connections and
+    Each task gets its own thread, even with `reuse_threads`, but shares the test's connections and
     transaction. A task's error is stored in its result instead of being raised.
 
     Args:

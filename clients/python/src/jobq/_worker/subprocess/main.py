@@ -104,7 +104,8 @@ class _HandlerServer:
 
     def _run_jobs(self) -> None:
         while (run := self._runs.get()) is not None:
-            outcome = django_orm.call_isolated(functools.partial(self._run_job, run))
+            run_job = functools.partial(self._run_job, run)
+            outcome = django_orm.call_isolated(run_job, run.definition.reuses_django_threads)
             run.payload = None
             run.clear_errors()
             _flush_stdio()
