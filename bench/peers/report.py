@@ -83,7 +83,8 @@ def verdict(peers, peer, part, name):
     """Compares a peer with jobq in its language: "win", "tie", "loss", or None if not comparable."""
     ours = best_variant(peers, "jobq", peer["language"], part, name)
     theirs = figure_of(peer, part, name)
-    if not ours or not theirs or peer["name"] in ("jobq", BARE) or name not in COMPARED[part][1]:
+    is_rival = not peer["name"].startswith(("jobq", BARE))
+    if not ours or not theirs or not is_rival or name not in COMPARED[part][1]:
         return None
     if theirs.ties(ours):
         return "tie"

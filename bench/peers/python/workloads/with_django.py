@@ -16,11 +16,11 @@ from .common import SLOTS, producer_of
 
 QUEUE = os.environ["PEERS_QUEUE"]
 CONNECTIONS = {
-    "no pool": {},
     "persistent": {"CONN_MAX_AGE": 600},
     "pooled": {"OPTIONS": {"pool": {"min_size": 1, "max_size": SLOTS}}, "CONN_HEALTH_CHECKS": True},
 }[os.environ["PEERS_VARIANT"]]
 DATABASE = {"ENGINE": "django.db.backends.postgresql", "NAME": "compare"}
+OPTIONS = {"reuse_threads": True} if os.environ["PEERS_REUSE_THREADS"] else {}
 
 # The backends for Django's task framework, each with its app and its worker command.
 BACKENDS = {
@@ -38,7 +38,7 @@ settings.configure(DATABASES={"default": DATABASE | CONNECTIONS})
 if QUEUE in BACKENDS:
     backend, app, command = BACKENDS[QUEUE]
     settings.INSTALLED_APPS = [app]
-    settings.TASKS = {"default": {"BACKEND": backend}}
+    settings.TASKS = {"default": {"BACKEND": backend, "OPTIONS": OPTIONS}}
 else:
     broker = importlib.import_module(f"workloads.with_{QUEUE}")
 django.setup()
@@ -77,7 +77,7 @@ def setup(variant):
         return CONNECTIONS | broker.setup(variant)
     call_command("migrate", verbosity=0)
     connection.close_pool()
-    return CONNECTIONS
+    return CONNECTIONS | OPTIONS
 
 
 def producer(variant):
