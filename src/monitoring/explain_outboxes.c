@@ -32,6 +32,7 @@ enum
 	COLUMN_STARTED,
 	COLUMN_BUSY_SINCE,
 	COLUMN_NEEDS_RESEND,
+	COLUMN_SYNCHRONOUS,
 	COLUMN_NUM_REJECTED,
 	COLUMN_FIRST_REJECTED_AT
 };
@@ -40,7 +41,7 @@ enum
 
 #define LOST_SLOT_ADVICE                                                      \
 	"If its replication slot was lost, call jobq.receive_outbox() here, and " \
-	"then jobq.publish_outbox() in the source database"
+	"then jobq.publish_outbox() in the source database, passing its name"
 
 /* Fetch a value from the SPI result, treating null as 0. */
 static Datum
@@ -111,6 +112,8 @@ explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
 				   " restored. Call jobq.publish_outbox(%s) in the source database to resend them.",
 				   name, quote_literal_cstr(name));
 		list->reasons[list->count - 1].key = name;
+		list->reasons[list->count - 1].is_escalated =
+			!DatumGetBool(column_or_zero(row, COLUMN_SYNCHRONOUS));
 	}
 	if (nrejected > 0)
 	{

@@ -161,6 +161,7 @@ static const ProblemKind problem_kinds[] = {
 	{"group_retrying", SEVERITY_CRITICAL, true, GROUP_RETRYING_SUMMARY},
 	{"broken_schedule", SEVERITY_CRITICAL, false, "A schedule's next run time cannot be computed."},
 	{"unusable_schedule", SEVERITY_CRITICAL, false, "A schedule cannot enqueue its jobs."},
+	{"outbox_incomplete", SEVERITY_WARNING, false, NULL},
 	{"hung_job", SEVERITY_WARNING, false, "A job appears to be hung."},
 	{"dead_schedule", SEVERITY_WARNING, false, "A scheduled job failed permanently or expired."},
 	{"dead_jobs", SEVERITY_WARNING, false, "Jobs have failed permanently."},

@@ -9,13 +9,14 @@
 CREATE TABLE jobq_internal.outbox_sender (
 	name text PRIMARY KEY,
 	role jobq_internal.role NOT NULL,
-	timeline text
+	timeline text,
+	synchronous boolean
 );
 SELECT pg_catalog.pg_extension_config_dump('jobq_internal.outbox_sender', '');
 COMMENT ON TABLE jobq_internal.outbox_sender IS
 'Subscriptions created by receive_outbox(), each with the role that enqueues its jobs.
-timeline is the WAL timeline on which jobs were received, or NULL if a synchronous standby has them
-too. If the server is now on another timeline, a failover or restore may have lost some.';
+timeline is the WAL timeline on which jobs were received. If the server is now on another one, a
+failover or restore may have lost some. That is unlikely if they were received synchronously.';
 
 CREATE TABLE jobq.outbox (
 	source      uuid NOT NULL,
@@ -195,23 +196,23 @@ COMMENT ON FUNCTION jobq_internal.enqueue_received IS
 -- The sender considers a row delivered once we have committed it, even if our standby lacks it.
 --
 -- If there is a synchronous standby, make the transaction wait for it. Subscriptions don't by
--- default, and we leave it at that otherwise, because a flush per transaction is slow. Instead we
--- record the timeline, so that problems() can tell when a failover calls for a resend.
+-- default, and we leave it at that otherwise, because a flush per transaction is slow.
+--
+-- Either way, record the timeline, so that problems() can ask for a resend when it changes. A
+-- promoted server can't tell whether it was the synchronous standby, or is a restored backup.
 CREATE FUNCTION jobq_internal.prepare_for_failover(o jobq.outbox, is_resend boolean) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	current_timeline text := left(pg_walfile_name(pg_current_wal_lsn()), 8);
-	new_timeline text := current_timeline;
+	has_standby boolean := current_setting('synchronous_standby_names') <> '';
 BEGIN
-	IF current_setting('synchronous_standby_names') <> '' THEN
-		new_timeline := NULL;
-		IF current_setting('synchronous_commit') IN ('off', 'local') THEN
-			SET LOCAL synchronous_commit = on;
-		END IF;
+	IF has_standby AND current_setting('synchronous_commit') IN ('off', 'local') THEN
+		SET LOCAL synchronous_commit = on;
 	END IF;
-	UPDATE jobq_internal.outbox_sender s SET timeline = new_timeline
-	WHERE s.name = o.sender AND s.timeline IS DISTINCT FROM new_timeline
+	UPDATE jobq_internal.outbox_sender s SET timeline = current_timeline, synchronous = has_standby
+	WHERE s.name = o.sender
+		AND (s.timeline, s.synchronous) IS DISTINCT FROM (current_timeline, has_standby)
 		AND (is_resend OR s.timeline IS NULL OR s.timeline = current_timeline);
 END
 $$;
@@ -331,7 +332,7 @@ CREATE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAUL
 	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	old_timeline text;
+	previous jobq_internal.outbox_sender;
 BEGIN
 	PERFORM jobq.metrics(); -- raises an error if jobq is not usable in this database
 	IF connection IS NULL OR role IS NULL OR name IS NULL THEN
@@ -345,14 +346,15 @@ BEGIN
 				'letters, digits, and underscores.';
 	END IF;
 	DELETE FROM jobq_internal.outbox_sender s WHERE s.name = receive_outbox.name
-		RETURNING s.timeline INTO old_timeline;
+		RETURNING s.* INTO previous;
 	IF NOT EXISTS (SELECT FROM pg_roles r WHERE r.rolname::text = role) THEN
 		RAISE EXCEPTION 'role "%" does not exist', role
 			USING ERRCODE = 'undefined_object',
 			HINT = 'Create a role for the application, and grant it access with '
 				'jobq.grant_queue().';
 	END IF;
-	INSERT INTO jobq_internal.outbox_sender VALUES (name, role, old_timeline);
+	INSERT INTO jobq_internal.outbox_sender
+		VALUES (name, role, previous.timeline, previous.synchronous);
 	IF EXISTS (
 		SELECT FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
 		WHERE s.subname = name AND d.datname = current_database())
@@ -390,14 +392,15 @@ exist.';
 
 CREATE FUNCTION jobq_internal.outboxes()
 	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,
-		started timestamptz, busy_since timestamptz, needs_resend boolean)
+		started timestamptz, busy_since timestamptz, needs_resend boolean, synchronous boolean)
 	LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
 SELECT s.subname::text, o.role::text, s.subenabled, w.pid IS NOT NULL,
 	coalesce(e.apply_error_count, 0), a.backend_start,
 	CASE a.state WHEN 'active' THEN a.state_change END,
 	CASE WHEN NOT pg_is_in_recovery()
-		THEN o.timeline <> left(pg_walfile_name(pg_current_wal_lsn()), 8) END IS TRUE
+		THEN o.timeline <> left(pg_walfile_name(pg_current_wal_lsn()), 8) END IS TRUE,
+	o.synchronous
 FROM pg_subscription s
 	JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
 	LEFT JOIN jobq_internal.outbox_sender o ON o.name = s.subname
@@ -412,4 +415,5 @@ WHERE s.subpublications @> '{jobq_outbox}';
 END;
 COMMENT ON FUNCTION jobq_internal.outboxes IS
 'Internal: lists outbox subscriptions. started is when the apply process started, and busy_since is
-when it began its current transaction. needs_resend means that a failover may have lost jobs.';
+when it began its current transaction. needs_resend means that a failover may have lost jobs, and
+synchronous that they were received with a synchronous standby.';

@@ -61,7 +61,7 @@ sub all_arrive
 
 sub problems
 {
-	return sql(q{SELECT kind, message FROM jobq.problems() WHERE kind ~ 'outbox'});
+	return sql(q{SELECT kind, severity, message FROM jobq.problems() WHERE kind ~ 'outbox'});
 }
 
 # Returns a running copy of the jobq server. The options are those of init_from_backup().
@@ -137,10 +137,10 @@ subtest 'failover to an asynchronous standby' => sub {
 	becomes('SELECT count(*) = 3 FROM jobq.jobs', 'new jobs arrive, but 20 are missing');
 	like(
 		problems(),
-		qr/^outbox_incomplete\|.*jobq.publish_outbox\('jobq_outbox'\)/,
+		qr/^outbox_incomplete\|critical\|.*jobq.publish_outbox\('jobq_outbox'\)/,
 		'problems() asks for a resend');
 	receive();
-	like(problems(), qr/^outbox_incomplete/m, 'a new subscription is not enough');
+	like(problems(), qr/^outbox_incomplete\|critical/m, 'a new subscription is not enough');
 	publish();
 	all_arrive('a resend delivers them');
 	is(problems(), '', 'the problem is gone');
@@ -162,7 +162,9 @@ subtest 'failover to a synchronous standby that was added later' => sub {
 	is(managed($confirmed), 'f', 'it does not confirm the jobs');
 	fail_over($standby);
 	all_arrive('all jobs arrive without a resend');
-	is(problems(), '', 'there are no problems');
+	like(problems(), qr/^outbox_incomplete\|warning\|/, 'problems() only warns');
+	publish();
+	becomes(sub { problems() eq '' }, 'a resend clears the warning');
 };
 
 subtest 'a lost replication slot' => sub {

@@ -61,7 +61,7 @@ const PROBLEM_LABELS = {
 	unconfirmed_handler: ['Not confirmed', (p) => `A handler for ${p.queue} is not confirmed`],
 	unusable_handler: ['Handler broken', (p) => `A handler for ${p.queue} cannot run`],
 	outbox_stalled: ['Outbox stalled', (p) => `Outbox ${p.key} is stalled`],
-	outbox_incomplete: ['Jobs missing', (p) => `Jobs from outbox ${p.key} may be missing`],
+	outbox_incomplete: ['Resend needed', (p) => `Jobs from outbox ${p.key} may be missing`],
 	outbox_refused: ['Jobs rejected', (p) => `Jobs from outbox ${p.key} were rejected`],
 	locked_jobs: ['Jobs locked', (p) => `An open transaction is blocking jobs in ${p.queue}`],
 	silent_worker: [
