@@ -105,3 +105,22 @@ SELECT state FROM jobq.job(:lasting);
 SELECT n - :before AS scans FROM history_scans;
 SELECT state FROM jobq.job(:brief);
 COMMIT;
+
+-- The scheduler also notices a job that finishes, or a clock that jumps, in the middle of a pass.
+-- Poll without sleeping, so that the next round starts before the pass has ended.
+DO $$
+DECLARE
+	until timestamptz := clock_timestamp() + '30 s';
+BEGIN
+	FOR day IN 101..150 LOOP
+		PERFORM jobq.enqueue('1 h');
+		COMMIT;
+		PERFORM finish('1 h');
+		COMMIT;
+		PERFORM jobq.test_clock(day * interval '1 day');
+		WHILE EXISTS (SELECT FROM jobq_internal.history_expiry WHERE expiry < jobq.clock()) LOOP
+			ASSERT clock_timestamp() < until, 'the history was not trimmed';
+			COMMIT;
+		END LOOP;
+	END LOOP;
+END$$;

@@ -49,9 +49,9 @@ typedef enum TrimStage
 static TrimStage stage = STAGE_IDLE;
 static TimestampTz next_pass_at;       /* when to start the next pass */
 static TimestampTz earliest_needed_at; /* earliest time at which more rows expire */
-static TimestampTz last_pass_at = 0;
-static uint64 last_activity = 0; /* db->activity_count at the end of the last pass */
-static int current_part;         /* last history table processed in this pass */
+static TimestampTz last_pass_at = 0;   /* when the latest pass started */
+static uint64 last_activity = 0;       /* db->activity_count at the end of the last pass */
+static int current_part;               /* last history table processed in this pass */
 
 /*
  * How far this pass has gotten through history_far, or through current_queue_id's dead jobs. The
@@ -85,11 +85,14 @@ request_pass_at(TimestampTz t)
 	earliest_needed_at = Min(earliest_needed_at, t);
 }
 
-/* Finish the current pass and schedule the next one. */
+/*
+ * Finish the current pass and schedule the next one. Count the interval from the start of the pass,
+ * so that we catch up at once if the clock jumped ahead in the middle of it.
+ */
 static void
 end_pass(void)
 {
-	TimestampTz soonest = clock_now() + MIN_PASS_INTERVAL_USECS;
+	TimestampTz soonest = min_int64(last_pass_at, clock_now()) + MIN_PASS_INTERVAL_USECS;
 
 	stage = STAGE_IDLE;
 	next_pass_at = TIMESTAMP_IS_NOEND(earliest_needed_at) ? earliest_needed_at
@@ -467,12 +470,15 @@ trim_history_run(TaskContext *task)
 		return;
 	if (stage == STAGE_IDLE)
 	{
+		last_pass_at = clock_now();
 		earliest_needed_at = DT_NOEND;
 		current_queue_id = -1;
 		current_part = -1;
 		outbox_deleted_up_to = DT_NOBEGIN;
 		stage = STAGE_HISTORY_RINGS;
 	}
+	else /* the request may be for a stage that we have already finished */
+		request_pass_at(task->requested_run_at);
 	if (stage <= STAGE_HISTORY_FAR && retain_until > clock_now())
 	{
 		request_pass_at(retain_until);
@@ -523,7 +529,6 @@ trim_history_run(TaskContext *task)
 		return;
 	}
 	task->next_run_at = next_pass_at;
-	last_pass_at = clock_now();
 	SpinLockAcquire(&task->db->mutex);
 	last_activity = task->db->activity_count;
 	SpinLockRelease(&task->db->mutex);
