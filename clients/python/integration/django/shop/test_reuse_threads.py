@@ -49,6 +49,12 @@ def leave_behind(alias, fault):
         db.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
 
 
+@task
+def fail_while_streaming():
+    rows = connection.cursor().stream("SELECT generate_series(1, 100000)")
+    raise ValueError(next(rows))
+
+
 @task(timeout="1 s", group_key=lambda: "one at a time")
 def outlive_timeout():
     with transaction.atomic():
@@ -184,6 +190,12 @@ class Persistent(Isolation, TransactionTestCase):
     def test_tasks_in_a_child_process_reuse_the_connection(self):
         options = "--settings=shop.settings_persistent", "--until-empty", "--processes=1"
         self.assertEqual(count_sessions(lambda: run_command(*options)), 1)
+
+    @tag("slow")
+    def test_traceback_does_not_keep_the_connection_busy_in_a_child_process(self):
+        results = [fail_while_streaming.enqueue(), query.enqueue(PID)]
+        run_command("--settings=shop.settings_persistent", "--until-empty", "--processes=1")
+        self.assertEqual([reloaded(one).status for one in results], ["FAILED", "SUCCESSFUL"])
 
     def test_connection_expires_while_its_thread_is_idle(self):
         self.enterContext(database(CONN_MAX_AGE=1))

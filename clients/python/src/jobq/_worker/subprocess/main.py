@@ -106,8 +106,6 @@ class _HandlerServer:
         while (run := self._runs.get()) is not None:
             run_job = functools.partial(self._run_job, run)
             outcome = django_orm.call_isolated(run_job, run.definition.reuses_django_threads)
-            run.payload = None
-            run.clear_errors()
             _flush_stdio()
             over_memory_limit = self._max_memory is not None and resident_bytes() > self._max_memory
             self._current_run = None
@@ -121,8 +119,13 @@ class _HandlerServer:
             return None if run.abort_reason else await runner.run_in_loop(run)
 
         if run.definition.is_async:
-            return asyncio.run_coroutine_threadsafe(in_loop(), self._loop).result()
-        return runner.run_in_thread(run, self._loop)
+            outcome = asyncio.run_coroutine_threadsafe(in_loop(), self._loop).result()
+        else:
+            outcome = runner.run_in_thread(run, self._loop)
+        # Free these before Django's cleanup, which an unfinished row generator would block.
+        run.payload = None
+        run.clear_errors()
+        return outcome
 
     def _listen(self) -> None:
         try:
