@@ -35,7 +35,9 @@ MIX = {
     "plain": (2, [WORK], "'do'"),
     "progress": (6, [{"progress": 1}, WORK], "'do'"),
     "logging": (2, [{"logs": 3}, WORK], "'do'"),
-    "step": (2, [{"step": ["a", 1]}, WORK, {"step": ["b", 2]}], "'do'"),
+    # This job can be aborted while its last step is being saved. If it had used the abort signal,
+    # as "sleep" does, Node.js would have to discard its result.
+    "step": (2, [{"step": ["a", 1]}, {"deaf": 10}, {"step": ["b", 2]}], "'do'"),
     "parent": (2, [{"run": ["child", "child", [WORK], {}]}, WORK], "'do'"),
     "tx": (2, [{"sql": "INSERT INTO ledger DEFAULT VALUES"}, WORK], "'tx'"),
     "fifo": (2, [WORK], "'do', group_key => 'g' || n % 5"),
