@@ -14,7 +14,6 @@ import warnings
 from unittest import mock
 
 import jobq
-import psycopg
 from django.conf import settings
 from django.contrib.auth.models import User
 from django.core import checks
