@@ -632,6 +632,8 @@ def test_failing_queues_are_found_among_many(db, queue, jobs):
     url = f"options=-crole={role}"
     with working(nothing, url=url, queues=dict.fromkeys([*names, queue], 1)) as worker:
         assert jobs.states() == ["completed"]
+        # The job can complete while the search is still under way.
+        until(lambda: len(worker.health()["problems"]) >= 2)
         assert [problem.split('"')[1] for problem in worker.health()["problems"]] == names[:2]
     for name in [queue, *names[2:]]:
         db.execute("SELECT jobq.revoke_queue(%s, %s, '{consume}')", [name, role])
