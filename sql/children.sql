@@ -321,6 +321,24 @@ SELECT take('kids'), jobq.drop_queue('tree');
 SELECT FROM jobq.test_clock(jobq.clock() - now() + '31 days');
 CALL becomes_true(format('SELECT NOT EXISTS (SELECT FROM jobq_internal.member WHERE batch >= %s)', :top));
 
+-- Under the libraries' prefix, spawn() finds children that were saved without it. No other list of
+-- numbers counts.
+SELECT jobq.create_queue('plain', lease => '30 days');
+CALL start('plain', 'plain');
+SELECT kids('plain', 'x', 'y') AS xy, jobq.enqueue('kids', '"stranger"') AS stranger \gset
+SELECT spawned('plain', 'jobq.children:x', '[{}]') = :'xy' AS same;
+SELECT name, result = to_jsonb(:'xy'::bigint[]) AS same FROM jobq.steps WHERE queue = 'plain' ORDER BY name;
+CREATE TABLE lists (name, result) AS VALUES ('empty', '[]'::jsonb), ('null', NULL), ('huge', '[1e30]'),
+	('scalar', to_jsonb((:'xy'::bigint[])[1])), ('fraction', jsonb_build_array((:'xy'::bigint[])[1] + 0.1)),
+	('mixed', to_jsonb(:'xy'::bigint[] || :stranger::bigint));
+SELECT count(jobq.step(job_id, token, l.name, l.result)) FROM held, lists l WHERE job = 'plain';
+SELECT name, spawned('plain', 'jobq.children:' || name, '[{}]') > ARRAY[:stranger::bigint] AS is_new FROM lists;
+-- A long workflow gets no copy of the step.
+SELECT kids('plain', 'z') AS z \gset
+SELECT count(jobq.step(job_id, token, i::text)) FROM held, generate_series(1, 100) i WHERE job = 'plain';
+SELECT spawned('plain', 'jobq.children:z', '[{}]') = :'z' AS same;
+SELECT name FROM jobq.steps WHERE name LIKE '%z';
+
 -- An in-database handler can use spawn() and await(), here to sum a range recursively.
 CREATE FUNCTION total(d jobq.delivery) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE

@@ -34,6 +34,12 @@ PG_FUNCTION_INFO_V1(jobq_spawn);
 /* enqueue() arguments that a child cannot use, since it always joins its parent's batch. */
 #define CHILD_DISALLOWED_ARGS (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_AFTER_DEAD) | ARG_BIT(ARG_BATCH))
 
+/* The client libraries save the children of a call named X under this prefix followed by X. */
+#define CHILDREN_PREFIX "jobq.children:"
+
+/* A job with at least this many steps has none to spare for copies; see reuse_children(). */
+#define MAX_STEPS_FOR_COPY 100
+
 /* Working state for spawn(). */
 typedef struct SpawnState
 {
@@ -113,29 +119,86 @@ is_jsonb_array(const Jsonb *value)
 	return value && JB_ROOT_IS_ARRAY(value) && !JB_ROOT_IS_SCALAR(value);
 }
 
-/* Convert the saved step result to bigint[]. Raises 42710 if it is not an array of numbers. */
-static ArrayType *
-step_result_to_id_array(Jsonb *ids, int64 job_id, const text *step)
+/* Return a step result's job IDs and set *n, or return NULL if it is not an array of bigints. */
+static Datum *
+parse_ids(Jsonb *result, int *n)
 {
-	bool valid = is_jsonb_array(ids);
-	int n = valid ? JB_ROOT_COUNT(ids) : 0;
-	Datum *elements = palloc(Max(n, 1) * sizeof(Datum));
+	Datum *ids;
 
-	for (int i = 0; i < n && valid; i++)
+	if (!is_jsonb_array(result))
+		return NULL;
+	*n = JB_ROOT_COUNT(result);
+	ids = palloc(Max(*n, 1) * sizeof(Datum));
+	for (int i = 0; i < *n; i++)
 	{
-		JsonbValue *id = getIthJsonbValueFromContainer(&ids->root, i);
+		JsonbValue *id = getIthJsonbValueFromContainer(&result->root, i);
+		char *end;
 
-		valid = id->type == jbvNumeric;
-		if (valid)
-			elements[i] = DirectFunctionCall1(numeric_int8, NumericGetDatum(id->val.numeric));
+		if (id->type != jbvNumeric)
+			return NULL;
+		errno = 0;
+		ids[i] = Int64GetDatum(strtoi64(numeric_normalize(id->val.numeric), &end, 10));
+		if (errno != 0 || *end != '\0')
+			return NULL;
 	}
-	if (!valid)
+	return ids;
+}
+
+/* Convert the saved step result to bigint[]. Raises 42710 if it is not an array of IDs. */
+static ArrayType *
+step_result_to_id_array(Jsonb *result, int64 job_id, const text *step)
+{
+	int n;
+	Datum *ids = parse_ids(result, &n);
+
+	if (ids == NULL)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("job " INT64_FORMAT " already has a step \"%s\" that was not "
 							   "created by spawn()",
 							   job_id, text_to_cstring(step)),
 						errhint("Use a different name for each step in a job.")));
-	return construct_array(elements, n, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE);
+	return construct_array(ids, n, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE);
+}
+
+/* Return true if a step result lists one or more of the job's children, and nothing else. */
+static bool
+lists_only_children(Jsonb *result, int64 job_id)
+{
+	int n;
+	Datum *ids = parse_ids(result, &n);
+	bool matches = ids != NULL && n > 0;
+	Snapshot snapshot = store_get_snapshot();
+
+	for (int i = 0; matches && i < n; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		matches = store_job_is_batch_member(snapshot, job_id, DatumGetInt64(ids[i]));
+	}
+	store_release_snapshot(snapshot);
+	return matches;
+}
+
+/*
+ * If the step is named CHILDREN_PREFIX followed by X, and step X lists the job's children, set *ids
+ * to that list and return true. The libraries of the first release (e477849d) used no prefix.
+ *
+ * We leave step X alone, but also save the list under the new name. A library that didn't find the
+ * step assumes that we have, and thus that the job's attempts were restored. A long workflow gets
+ * no copies, because they could push it over the step limit.
+ */
+static bool
+reuse_children(QueueInfo *queue, const LeaseItem *item, text *step, Jsonb **ids)
+{
+	const char *name = text_to_cstring(step);
+	int prefix_length = strlen(CHILDREN_PREFIX);
+
+	if (strncmp(name, CHILDREN_PREFIX, prefix_length) != 0 ||
+		!store_step_find(item->job_id, cstring_to_text(name + prefix_length), ids) ||
+		!lists_only_children(*ids, item->job_id))
+		return false;
+	if (store_step_count(item->job_id, STEP_KIND_STEP) < MAX_STEPS_FOR_COPY)
+		(void) step_write(queue, &item->entry->lease, item->position, step, *ids, false);
+	return true;
 }
 
 /*
@@ -175,7 +238,7 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	queue = queue_by_id(lease->queue_id);
 	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY_UPDATE))
 		report_lease_lost(item.job_id);
-	if (!store_step_find(item.job_id, step, &ids))
+	if (!store_step_find(item.job_id, step, &ids) && !reuse_children(queue, &item, step, &ids))
 	{
 		spawn.parent.batch_queue_id = queue->id;
 		spawn.queue_name = CStringGetTextDatum(queue->name);

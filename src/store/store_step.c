@@ -45,7 +45,6 @@
 
 #define STEP_KIND_PROGRESS 'p'
 #define STEP_KIND_COST 'c'
-#define STEP_KIND_STEP 's'
 #define PROGRESS_NAME ""
 #define MAX_SCAN_BLOCKS 64 /* largest table that store_steps_may_exist() will scan */
 
@@ -591,16 +590,16 @@ store_steps_restore(int32 queue_id, int64 job_id, Jsonb *steps)
 	store_close(step);
 }
 
-/* Count the wait rows that suspend() has created for a job. */
+/* Count a job's rows of one kind. */
 int
-store_waits_count(int64 job_id)
+store_step_count(int64 job_id, char kind)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 	int n = 0;
 
-	store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_WAIT);
+	store_step_scan(&scan, step, snapshot, job_id, kind);
 	while (store_scan_next(&scan))
 		n++;
 	store_scan_end(&scan);

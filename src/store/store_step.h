@@ -7,6 +7,8 @@
 
 #include "store/store.h"
 
+#define STEP_KIND_STEP 's'
+
 /* The kinds of rows that jobs/workflows/signal.c writes. */
 #define STEP_KIND_INBOX 'i'
 #define STEP_KIND_SIGNAL 'm'
@@ -63,7 +65,7 @@ extern TupleTableSlot *store_step_fill(StoreTable *step, int64 job_id, char kind
 									   int64 token, const Jsonb *value);
 extern void store_step_scan(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job_id,
 							char kind);
-extern int store_waits_count(int64 job_id);
+extern int store_step_count(int64 job_id, char kind);
 extern bool store_waits_any_finished(int64 job_id);
 
 #endif

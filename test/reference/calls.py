@@ -334,7 +334,7 @@ def suspend(d):
 
 @call("children", 3)
 def spawn(d):
-    a = d.lease() | {"step": d.pick("children", "more children")}
+    a = d.lease() | {"step": d.pick("children", "jobq.children:children", "jobq.children:one")}
     children = [given(payload=d.value(), group_key=d.group()) for _ in range(d.pick(1, 2, 3))]
     for child in children:
         if key := d.maybe(None, 60, d.key()):

@@ -920,6 +920,9 @@ class Model:
     def spawn(self, job_id, token, step, jobs):
         """Enqueues child jobs once per step, checking their unique keys (rule 8)."""
         job, _ = self.held(job_id, token)
+        earlier = job.steps.get(step.removeprefix("jobq.children:"))
+        if earlier and isinstance(earlier, list) and set(earlier) <= set(job.members):  # rule 20
+            self.step(job_id, token, step, earlier)
         if step not in job.steps:
             for child in jobs:
                 refuse_if(child.get("on_conflict") in ("skip", "replace"))

@@ -329,7 +329,7 @@ signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inb
 	bool exists = read_wait(step, snapshot, wait);
 	ItemPointerData tid = step->read_slot->tts_tid;
 
-	if (!exists && store_waits_count(wait->job_id) >= JOBQ_MAX_WAITS)
+	if (!exists && store_step_count(wait->job_id, STEP_KIND_WAIT) >= JOBQ_MAX_WAITS)
 		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
 						errmsg("job " INT64_FORMAT " has reached the limit of %d waits",
 							   wait->job_id, JOBQ_MAX_WAITS),
@@ -399,7 +399,7 @@ signals_redrive(QueueInfo *queue, int64 job_id, bool reset_waits)
 								  .argtypes = {INT8OID}};
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_get_snapshot();
-	bool has_rows = find_inbox(step, snapshot, job_id) || store_waits_count(job_id) > 0;
+	bool has_rows = find_inbox(step, snapshot, job_id) || store_step_count(job_id, STEP_KIND_WAIT) > 0;
 	Datum value = Int64GetDatum(job_id);
 
 	store_release_snapshot(snapshot);

@@ -446,7 +446,7 @@ steps_or_waits_exist(QueueInfo *queue, int64 job_id)
 	if (!may_have_steps(queue, 0))
 		return false;
 	(void) store_steps_read(job_id, &no_steps);
-	return !no_steps || store_waits_count(job_id) > 0;
+	return !no_steps || store_step_count(job_id, STEP_KIND_WAIT) > 0;
 }
 
 /* Has one of this live job's waits received its signal or timed out? */
