@@ -15,7 +15,6 @@
  */
 #include "postgres.h"
 
-#include "catalog/namespace.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "funcapi.h"
@@ -28,46 +27,55 @@
 
 #include "api/enqueue.h"
 #include "api/enqueue_json.h"
+#include "cache/extension_members.h"
 #include "cache/privileges.h"
-#include "cache/spi.h"
 
 PG_FUNCTION_INFO_V1(jobq_enqueue_text);
 PG_FUNCTION_INFO_V1(jobq_enqueue_json);
 
-/* enqueue()'s argument names and types. Loaded once, since this build supports one signature. */
+/*
+ * enqueue()'s argument names and types. Until the extension has been updated, there can be fewer
+ * than NUM_ENQUEUE_ARGS.
+ */
 static struct
 {
 	NameData name;
 	Oid type;
 } enqueue_args[NUM_ENQUEUE_ARGS];
+static int num_enqueue_args;
+static uint32 signature_generation = 0; /* installation_generation when they were loaded */
 
-/* Load enqueue_args[] from the catalog. */
+/* Load enqueue_args[] from the catalog, unless they are up to date. */
 static void
 load_enqueue_signature(void)
 {
-	Oid schema = get_namespace_oid("jobq", false);
-	CatCList *list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum("enqueue"));
+	uint32 generation = installation_generation; /* to detect a concurrent update */
+	CatCList *list;
 	char **names = NULL;
 	Oid *types = NULL;
 	char *modes;
+	int nargs = 0;
 
+	if (signature_generation == generation)
+		return;
+	list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum("enqueue"));
 	for (int i = 0; i < list->n_members && names == NULL; i++)
 	{
 		HeapTuple tuple = &list->members[i]->tuple;
-		Form_pg_proc function = (Form_pg_proc) GETSTRUCT(tuple);
 
-		if (function->pronamespace == schema && function->pronargs == NUM_ENQUEUE_ARGS &&
-			function->proowner == spi_table_owner())
-			(void) get_func_arg_info(tuple, &types, &names, &modes);
+		if (extension_has_member(ProcedureRelationId, ((Form_pg_proc) GETSTRUCT(tuple))->oid))
+			nargs = get_func_arg_info(tuple, &types, &names, &modes);
 	}
 	ReleaseSysCacheList(list);
 	if (names == NULL)
 		elog(ERROR, "could not find function jobq.enqueue");
-	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
+	num_enqueue_args = Min(nargs, NUM_ENQUEUE_ARGS);
+	for (int i = 0; i < num_enqueue_args; i++)
 	{
 		namestrcpy(&enqueue_args[i].name, names[i]);
 		enqueue_args[i].type = types[i];
 	}
+	signature_generation = generation;
 }
 
 /* Return the named argument's position. Raises 22023 if it is unknown or disallowed. */
@@ -77,13 +85,13 @@ lookup_arg_position(const JsonbValue *key, const char *object_name, uint64 disal
 	char *name = pnstrdup(key->val.string.val, key->val.string.len);
 	int argno = 0;
 
-	while (argno < NUM_ENQUEUE_ARGS && strcmp(NameStr(enqueue_args[argno].name), name) != 0)
+	while (argno < num_enqueue_args && strcmp(NameStr(enqueue_args[argno].name), name) != 0)
 		argno++;
-	if (argno == NUM_ENQUEUE_ARGS || (disallowed_args & ARG_BIT(argno)) != 0)
+	if (argno == num_enqueue_args || (disallowed_args & ARG_BIT(argno)) != 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("%s must not contain the key \"%s\"", object_name, name),
-				 argno == NUM_ENQUEUE_ARGS
+				 argno == num_enqueue_args
 					 ? errhint("Keys must be argument names of jobq.enqueue(), such as \"name\" "
 							   "or \"priority\".")
 					 : errhint("This jobq.enqueue() argument is not supported here.")));
@@ -150,8 +158,7 @@ enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object, const char 
 	JsonbValue key;
 	JsonbValue value;
 
-	if (!OidIsValid(enqueue_args[0].type))
-		load_enqueue_signature();
+	load_enqueue_signature();
 	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
 		if (!call->args[i].isnull)
 			disallowed_args |= ARG_BIT(i);

@@ -62,7 +62,7 @@ check_text_arg(text *value, const char *argname, int max_bytes)
 text *
 arg_text(FunctionCallInfo fcinfo, int argno, const char *argname, int max_bytes)
 {
-	return PG_ARGISNULL(argno) ? NULL
+	return arg_is_null(fcinfo, argno) ? NULL
 							   : check_text_arg(PG_GETARG_TEXT_PP(argno), argname, max_bytes);
 }
 
@@ -82,7 +82,7 @@ arg_int64(FunctionCallInfo fcinfo, int argno, const char *argname)
 void
 arg_require_filter(FunctionCallInfo fcinfo, int argno, const char *argname, const char *hint)
 {
-	if (PG_ARGISNULL(argno))
+	if (arg_is_null(fcinfo, argno))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 						errmsg("%s must not be null", argname), errhint("%s", hint)));
 }
@@ -108,7 +108,7 @@ arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *argname, int32 d
 {
 	int32 value;
 
-	if (PG_ARGISNULL(argno))
+	if (arg_is_null(fcinfo, argno))
 		return default_value;
 	value = PG_GETARG_INT32(argno);
 	if (value < min || value > max)
@@ -125,7 +125,7 @@ int64
 arg_interval(FunctionCallInfo fcinfo, int argno, const char *argname, int64 default_value,
 			 int64 min, int64 max)
 {
-	if (PG_ARGISNULL(argno))
+	if (arg_is_null(fcinfo, argno))
 		return default_value;
 	return interval_to_usecs(PG_GETARG_INTERVAL_P(argno), argname, min, max);
 }
@@ -136,7 +136,7 @@ arg_group_filter(FunctionCallInfo fcinfo, int argno)
 {
 	char *value;
 
-	if (PG_ARGISNULL(argno))
+	if (arg_is_null(fcinfo, argno))
 		return GROUPS_ALL;
 	value = text_to_cstring(PG_GETARG_TEXT_PP(argno));
 	if (strcmp(value, "small") != 0 && strcmp(value, "big") != 0)
@@ -232,7 +232,7 @@ arg_int64_array(FunctionCallInfo fcinfo, int argno, const char *argname, int64 n
 	int64 *result;
 
 	*n = 0;
-	if (PG_ARGISNULL(argno))
+	if (arg_is_null(fcinfo, argno))
 		return NULL;
 	array = PG_GETARG_ARRAYTYPE_P(argno);
 	if (ARR_NDIM(array) > 1)
@@ -267,7 +267,7 @@ arg_per_job_array(FunctionCallInfo fcinfo, int argno, const char *argname, int n
 	char typalign;
 	int nelems;
 
-	if (PG_ARGISNULL(argno))
+	if (arg_is_null(fcinfo, argno))
 	{
 		*nulls = palloc(Max(n, 1) * sizeof(bool));
 		memset(*nulls, true, n);
@@ -317,7 +317,7 @@ arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict default_value, bo
 {
 	char *value;
 
-	if (PG_ARGISNULL(argno))
+	if (arg_is_null(fcinfo, argno))
 		return default_value;
 	value = text_to_cstring(PG_GETARG_TEXT_PP(argno));
 	if (strcmp(value, "keep") == 0)
@@ -340,7 +340,7 @@ arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict default_value, bo
 Jsonb *
 arg_json_object(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
-	Jsonb *object = PG_ARGISNULL(argno) ? NULL : PG_GETARG_JSONB_P(argno);
+	Jsonb *object = arg_is_null(fcinfo, argno) ? NULL : PG_GETARG_JSONB_P(argno);
 
 	if (object && !JB_ROOT_IS_OBJECT(object))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),

@@ -50,11 +50,21 @@ extern Oid function_by_signature(const char *signature, bool missing_ok);
 extern char *function_signature(Oid function);
 extern void function_check_owner(Oid function, Oid role);
 
+/*
+ * Like PG_ARGISNULL(), but also true for an argument that the SQL function doesn't have yet, because
+ * the extension has not been updated. All the arg_ functions treat such an argument as NULL.
+ */
+static inline bool
+arg_is_null(FunctionCallInfo fcinfo, int argno)
+{
+	return argno >= PG_NARGS() || PG_ARGISNULL(argno);
+}
+
 /* Raise 22004 if the argument is NULL. */
 static inline void
 arg_not_null(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
-	if (PG_ARGISNULL(argno))
+	if (arg_is_null(fcinfo, argno))
 		arg_null_error(argname);
 }
 

@@ -2,8 +2,9 @@
 # Between the last two steps, the new library has to work with the old SQL objects.
 #
 # We make mock releases of this source tree. If it is at 1.0.0, we update straight to 1.0.3, to 1.1.2
-# and to 1.3.0. Only 1.1.0 changes any SQL (see test/t/update). We also update from the latest real
-# release if one is tagged. Each update runs in a private copy of the PostgreSQL installation.
+# and to 1.3.0. Only 1.1.0 changes any SQL (see test/t/update). We also update from the latest final
+# release if one is tagged. Each update runs in a private copy of the PostgreSQL installation. The
+# releases suite tests the data of every real release, including candidates.
 use strict;
 use warnings;
 
@@ -71,11 +72,31 @@ sub mock_releases
 	my ($from, @versions) = @_;
 	my $tree = copy_tree($from, "$tmp/$versions[-1]");
 	my $old = version_of($from);
-	my $releases = slurp_file("$tree/src/sql/releases.txt") =~ s/^\Q$old\E\n//mr;
-	write_file("$tree/src/sql/releases.txt", $releases . join('', map { "$_\n" } $old, @versions));
+	append_to_file("$tree/src/sql/releases.txt", join('', map { "$_ v$_\n" } $old, @versions));
 	write_file("$tree/jobq.control",
 		slurp_file("$tree/jobq.control") =~ s/'\Q$old\E'/'$versions[-1]'/r);
 	return $tree;
+}
+
+# Gives enqueue() a new argument, "label", that overrides the job's name.
+sub add_enqueue_argument
+{
+	my ($tree) = @_;
+	my $edit = sub {
+		my ($path, $pattern, $addition) = @_;
+		my $text = slurp_file("$tree/$path");
+		$text =~ s/$pattern\K/$addition/ or BAIL_OUT("nothing in $path matches $pattern");
+		write_file("$tree/$path", $text);
+	};
+	$edit->('src/sql/enqueue.sql', qr/FUNCTION jobq\.enqueue\([^)]*/, ', label text DEFAULT NULL');
+	$edit->(
+		'src/api/enqueue_template.c',
+		qr/tmpl->name = /,
+		'arg_text(fcinfo, ARG_LABEL, "label", JOBQ_MAX_NAME) ?: ');
+	# Backdate the header and touch the files that it affects, or make would recompile everything.
+	$edit->('src/api/enqueue_template.h', qr/(?=NUM_ENQUEUE_ARGS)/, 'ARG_LABEL, ');
+	utime 1, 1, "$tree/src/api/enqueue_template.h";
+	utime undef, undef, grep { slurp_file($_) =~ /NUM_ENQUEUE_ARGS/ } glob "$tree/src/*/*.c";
 }
 
 # Changes a source tree's SQL objects between two versions, as a developer would.
@@ -91,8 +112,8 @@ sub change_sql
 	  for qw(src/api/delivery.c src/api/once.c);
 	$text{'src/next.c'} = qq{#define MOCK_VERSION "$new"\n} . slurp_file('test/t/update/next.c');
 	$text{"src/sql/updates/jobq--$old--$new.sql"} = slurp_file('test/t/update/update.sql');
-	mkdir "$tree/src/sql/updates";
 	write_file("$tree/$_", $text{$_}) for keys %text;
+	add_enqueue_argument($tree);
 }
 
 # Installs a source tree and starts a server with it. Returns the installation's root directory.
@@ -285,7 +306,7 @@ sub privileges_are_kept
 		$expected, 'privileges survive a dump and restore after the update');
 }
 
-# Tests the function that the mock version adds.
+# Tests the function and the enqueue() argument that the mock version adds.
 sub next_version_works
 {
 	sql(q{CREATE FUNCTION public.is_old()
@@ -294,8 +315,20 @@ sub next_version_works
 	my $session = JobqSession->new($node, db => 'old');
 	is($session->query('SELECT public.is_old()'),
 		't', 'the library knows that the SQL objects are old');
+	my $name_after = sub {
+		my $id = $session->query("SELECT $_[0]");
+		return $session->query("SELECT name FROM jobq.job($id)");
+	};
+	my $with_label = q{jobq._enqueue('shown', '{}', 'old', '{"label": "new"}')};
+	is($name_after->(q{jobq.enqueue('shown', name => 'old')}),
+		'old', 'enqueue() works without its new argument');
+	is($name_after->(q{jobq._enqueue('shown', '{}', 'old', '{"priority": 1}')}),
+		'old', "the libraries' options work without it");
+	is($session->state("SELECT $with_label"), '22023', 'the new option is unknown');
 	sql('ALTER EXTENSION jobq UPDATE', 'old');
 	is($session->query('SELECT jobq.is_old()'), 'f', 'an open session notices the update');
+	is($name_after->(q{jobq.enqueue('shown', label => 'new')}), 'new', 'the new argument works');
+	is($name_after->($with_label), 'new', 'the new option works');
 	$session->close;
 	is(sql('SET ROLE reader; SELECT jobq.is_old()', 'granted'),
 		'f', 'a role with a queue can call the new function');
@@ -381,7 +414,7 @@ sub test_update
 	subtest "$name: an updated installation matches a fresh one" => \&catalog_is_fresh;
 	subtest "$name: roles keep their privileges, and get the new functions" =>
 	  \&privileges_are_kept;
-	subtest "$name: the new function works" => \&next_version_works if $is_mock;
+	subtest "$name: the new function and argument work" => \&next_version_works if $is_mock;
 	subtest "$name: user views and functions survive the update" => \&objects_of_users_work
 	  if $is_mock;
 	server_alive_ok($node);
@@ -421,7 +454,7 @@ subtest 'one update restores service after a long gap' => sub {
 	server_alive_ok($node);
 	$node->stop;
 };
-subtest 'SQL objects may be one minor release old, but not two' => sub {
+subtest 'SQL objects may be one minor release old, but not two, nor an earlier candidate' => sub {
 	start_server('age', $distant);
 	sql(q{SELECT jobq.create_queue('q')});
 	my $enqueue_with_version = sub {
@@ -434,6 +467,10 @@ subtest 'SQL objects may be one minor release old, but not two' => sub {
 		$enqueue_with_version->($next_minor[-1]),
 		qr/55000: .* has version \Q$next_minor[-1]\E, which is too old/,
 		'the minor release before that is rejected');
+	like(
+		$enqueue_with_version->(version_of($distant) . '-rc1'),
+		qr/55000: .* which is too old/,
+		'a release candidate is rejected');
 	server_alive_ok($node);
 	$node->stop;
 };
@@ -443,8 +480,8 @@ SKIP:
 	# The test user may not own the repository.
 	my @git =
 	  ('git', '-c', 'safe.directory=*', '--git-dir', ($ENV{JOBQ_CHECKOUT} // '.') . '/.git');
-	my $tag = output_of(@git, qw(describe --tags --abbrev=0 --match v[0-9]*));
-	skip('no release is tagged', 1) unless $tag;
+	my $tag = output_of(@git, qw(describe --tags --abbrev=0 --match v[0-9]* --exclude *-rc*));
+	skip('no final release is tagged', 1) unless $tag;
 	my $release = "$tmp/release";
 	system_or_bail(@git, 'archive', '--prefix=release/', '-o', "$release.tar", $tag);
 	system_or_bail('tar', '-C', $tmp, '-xf', "$release.tar");

@@ -5,18 +5,36 @@ WITH relation AS (
 	SELECT d.* FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid
 	WHERE d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e' AND e.extname = 'jobq'
 )
-SELECT concat_ws(' ', 'function', p.oid::regprocedure, pg_get_functiondef(p.oid), p.proacl)
+SELECT concat_ws(' ', 'function', p.oid::regprocedure, pg_get_functiondef(p.oid),
+	p.proowner::regrole, p.proacl)
 FROM pg_proc p WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 UNION ALL
-SELECT concat_ws(' ', 'relation', c.oid::regclass, c.relkind, c.relacl, c.reloptions)
+SELECT concat_ws(' ', 'relation', c.oid::regclass, c.relkind, c.relpersistence, c.relreplident,
+	c.relowner::regrole, c.relacl, c.reloptions)
 FROM relation c
 UNION ALL
 SELECT concat_ws(' ', 'column', c.oid::regclass, a.attnum, a.attname,
-	format_type(a.atttypid, a.atttypmod), a.attnotnull, a.attstorage,
-	pg_get_expr(d.adbin, d.adrelid))
+	format_type(a.atttypid, a.atttypmod), a.attcollation::regcollation, a.attnotnull,
+	a.attidentity, a.attgenerated, a.attstorage, a.attcompression, a.attstattarget,
+	CASE c.relkind WHEN 'r' THEN a.attoptions END, a.attacl, pg_get_expr(d.adbin, d.adrelid))
 FROM relation c
 	JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
 	LEFT JOIN pg_attrdef d ON d.adrelid = c.oid AND d.adnum = a.attnum
+UNION ALL
+SELECT concat_ws(' ', 'schema', n.nspname, n.nspowner::regrole, n.nspacl)
+FROM pg_namespace n WHERE n.nspname IN ('jobq', 'jobq_internal')
+UNION ALL
+SELECT concat_ws(' ', 'type', t.oid::regtype, t.typtype, t.typlen, t.typstorage, t.typinput,
+	t.typoutput, t.typreceive, t.typsend, t.typbasetype::regtype, t.typacl,
+	(SELECT array_agg(e.enumlabel ORDER BY e.enumsortorder) FROM pg_enum e WHERE e.enumtypid = t.oid))
+FROM pg_type t WHERE t.typnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
+UNION ALL
+SELECT concat_ws(' ', 'cast', c.castsource::regtype, c.casttarget::regtype, c.castfunc::regproc,
+	c.castcontext, c.castmethod)
+FROM member m JOIN pg_cast c ON (c.tableoid, c.oid) = (m.classid, m.objid)
+UNION ALL
+SELECT concat_ws(' ', 'initial', pg_describe_object(i.classoid, i.objoid, i.objsubid), i.initprivs)
+FROM member m JOIN pg_init_privs i ON i.classoid = m.classid AND i.objoid = m.objid
 UNION ALL
 SELECT 'index ' || pg_get_indexdef(c.oid) FROM relation c WHERE c.relkind = 'i'
 UNION ALL

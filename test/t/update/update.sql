@@ -22,19 +22,31 @@ WHERE jobq_internal.may_read(s.queue_id);
 
 CREATE INDEX dead_letter_name ON jobq_internal.dead_letter (name);
 
--- Add an argument and a result column to once() without changing its OID.
-CREATE FUNCTION jobq_internal.new_form(key text, ttl interval DEFAULT '30 days',
-	hint text DEFAULT NULL)
-	RETURNS TABLE (first boolean, result jsonb, added int)
-	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_once';
-UPDATE pg_proc f
-SET pronargs = n.pronargs, pronargdefaults = n.pronargdefaults, proargdefaults = n.proargdefaults,
-	proargtypes = n.proargtypes, proallargtypes = n.proallargtypes, proargmodes = n.proargmodes,
-	proargnames = n.proargnames
-FROM pg_proc n
-WHERE f.oid = 'jobq.once(text, interval)'::regprocedure
-	AND n.oid = 'jobq_internal.new_form'::regproc;
-DROP FUNCTION jobq_internal.new_form;
+-- Append to the signatures of once() and enqueue() without changing their OIDs.
+DO $do$
+DECLARE
+	target regproc;
+	signature text;
+BEGIN
+	FOR target, signature IN VALUES
+		('jobq.once', $$(key text, ttl interval DEFAULT '30 days', hint text DEFAULT NULL)
+			RETURNS TABLE (first boolean, result jsonb, added int)$$),
+		('jobq.enqueue', format('(%s, label text DEFAULT NULL) RETURNS bigint',
+			pg_get_function_arguments('jobq.enqueue'::regproc)))
+	LOOP
+		EXECUTE format('CREATE FUNCTION jobq_internal.new_form %s LANGUAGE plpgsql AS %L',
+			signature, 'BEGIN END');
+		UPDATE pg_proc f
+		SET pronargs = n.pronargs, pronargdefaults = n.pronargdefaults,
+			proargdefaults = n.proargdefaults, proargtypes = n.proargtypes,
+			proallargtypes = n.proallargtypes, proargmodes = n.proargmodes,
+			proargnames = n.proargnames
+		FROM pg_proc n
+		WHERE f.oid = target AND n.oid = to_regproc('jobq_internal.new_form');
+		DROP FUNCTION jobq_internal.new_form;
+	END LOOP;
+END
+$do$;
 COMMENT ON FUNCTION jobq.once IS 'It has one more argument, and one more column.';
 
 ALTER TYPE jobq.delivery ADD ATTRIBUTE added int;
