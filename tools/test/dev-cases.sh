@@ -204,6 +204,19 @@ changed_checkout()
 		[ "$(sql 'SELECT count(*) FROM jobq.jobs')" = 1 ]
 }
 
+new_release()
+{
+	local version
+	version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
+	eval "$(dev env)"
+	createdb 'my shop' && psql -Xq -d 'my shop' -c 'CREATE EXTENSION jobq' && dev stop &&
+		echo "$version v$version" >>src/sql/releases.txt &&
+		sed -i "s/'$version'/'1.99.0'/" jobq.control && dev start &&
+		[ "$(psql -XAt -d 'my shop' -c 'SELECT count(*) FROM jobq.queues')" = 0 ] &&
+		[ "$(sql "SELECT extversion FROM pg_extension WHERE extname = 'jobq'")" = 1.99.0 ] &&
+		[ "$(sql 'SELECT count(*) FROM jobq.jobs')" = 1 ]
+}
+
 # Checks that each library's driver can connect using only DATABASE_URL. jobq-run stands in for Go.
 libraries()
 {
@@ -240,8 +253,8 @@ check 'start recovers after the server is killed' killed_server
 check 'a stale PID file does not block start or get an unrelated process killed' stale_pid_file
 check 'start rejects data created with different SQL objects' \
 	other_data src/sql/tables.sql '1a -- changed' 'different SQL objects'
-check 'start rejects data from another jobq version' \
-	other_data jobq.control "s/^default_version = '/&9/" 'this checkout is 9'
+check 'start rejects data that it cannot update' \
+	other_data jobq.control "s/^default_version = '/&9/" 'could not be updated to 9'
 check 'start rejects data from another PostgreSQL version' \
 	other_data "$dir/data/PG_VERSION" 's/.*/14/' 'by PostgreSQL 14'
 check 'start rejects a directory that contains unrelated files' other_files
@@ -260,6 +273,7 @@ fi
 if [ "$1" = all ]; then
 	check 'jobs can be dumped and restored to a new server' takes_data_along
 	check 'start rebuilds a modified checkout and keeps the jobs' changed_checkout
+	check 'start updates every database after a new release' new_release
 	check 'the Python, Node.js and Go drivers accept DATABASE_URL' libraries
 	check 'the local development examples run' types doc/get-started/local-development.md \
 		'Start a development server' 'Run tests against a temporary server'
