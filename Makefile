@@ -29,7 +29,7 @@ SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue 
 
 # There must be an update script from each release to the next. If src/sql/updates has none, because
 # the release changed no SQL, we generate an empty one.
-RELEASES := $(filter-out $(EXTVERSION),$(shell grep '^[0-9]' src/sql/releases.txt))
+RELEASES := $(filter-out $(EXTVERSION),$(shell grep -o '^[0-9][^ ]*' src/sql/releases.txt | uniq))
 NEXT_RELEASES = $(wordlist 2,$(words x $(RELEASES)),$(RELEASES) $(EXTVERSION))
 UPDATES = $(join $(RELEASES:%=jobq--%--),$(NEXT_RELEASES:%=%.sql))
 DATA = $(wildcard src/sql/updates/*.sql)

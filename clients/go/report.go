@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	libraryVersion = "1.0.0-rc1"
+	libraryVersion = "1.0.0-rc2"
 	reportInterval = 10 * time.Second
 
 	reportWorkerSQL = "SELECT FROM jobq.report_worker($1, $2, $3, $4, $5, $6, $7)"

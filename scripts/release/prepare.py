@@ -1,6 +1,6 @@
 """Prepares a release: commits its version, date, contact and installation instructions.
 
-    python3 scripts/release/prepare.py https://github.com/OWNER/jobq security@example.org 1.0.0-rc1
+    python3 scripts/release/prepare.py https://github.com/OWNER/jobq security@example.org 1.0.0-rc2
 
 Run it for every release. Until the version is tagged, you can run it again to correct the URL or
 contact. To correct the version, drop the commit first.
@@ -64,7 +64,7 @@ Committed jobq {version}. What is left to do:
 """
 
 FIRST_STEPS = """\
-As this is the first release:
+As this is the first tagged release:
 
 - Before you push, check that the contact receives mail, and that the name jobq-client is yours or
   still free on npm and PyPI.
@@ -113,7 +113,7 @@ def parse_arguments():
     )
     parser.add_argument("url", help="the repository's address")
     parser.add_argument("contact", help='for security reports: EMAIL, or "NAME <EMAIL>"')
-    parser.add_argument("version", help="such as 1.0.0-rc1 or 1.0.0")
+    parser.add_argument("version", help="such as 1.0.0-rc2 or 1.0.0")
     arguments = parser.parse_args()
 
     url = arguments.url.rstrip("/").removesuffix(".git")
@@ -130,7 +130,7 @@ def parse_arguments():
     return url, contact, arguments.version
 
 
-def set_version(version, released):
+def set_version(version, released, tagged):
     old = find("jobq.control", r"^default_version = '(.*)'")
     for path in (
         "jobq.control",
@@ -148,8 +148,8 @@ def set_version(version, released):
     replace("clients/python/pyproject.toml", "^version = .*", f'version = "{python_version}"')
     replace("debian/changelog", r"\A.*;", f"jobq ({version.replace('-', '~')}) unstable;")
 
-    if version not in released:
-        replace(RELEASES, r"\Z", f"{version}\n")
+    if version not in tagged:
+        replace(RELEASES, r"\Z", f"{version} v{version}\n")
     if old not in (*released, version):
         for script in Path("src/sql/updates").glob(f"*--{old}.sql"):
             git("mv", script, str(script).removesuffix(f"{old}.sql") + f"{version}.sql")
@@ -231,20 +231,21 @@ def set_go_module(module):
 def main():
     url, contact, version = parse_arguments()
     os.chdir(Path(__file__).resolve().parents[2])
-    released = re.findall(r"^\d.*", Path(RELEASES).read_text(), re.M)
+    released = re.findall(r"^\d\S*", Path(RELEASES).read_text(), re.M)
+    tagged = re.findall(r"^(\d\S*) v", Path(RELEASES).read_text(), re.M)
     if git("status", "--porcelain", "--untracked-files=no"):
         fail("commit your changes first")
     if git("tag", "--list", f"v{version}"):
         fail(f"{version} is already tagged")
-    if not released and "-" not in version:
-        fail(f"the first release must be a candidate, such as {version}-rc1")
-    if released and version_order(version) < version_order(released[-1]):
+    if version_order(version) < version_order(released[-1]):
         fail(f"{version} is older than {released[-1]}, the last version in {RELEASES}")
+    if version in released and version != find("jobq.control", r"^default_version = '(.*)'"):
+        fail(f"{version} was released with other SQL objects; see {RELEASES}")
 
     try:
-        if not released:
+        if not tagged:
             use_published_libraries()
-        set_version(version, released)
+        set_version(version, released, tagged)
         set_contact(contact)
         set_url(url, version)
         set_go_module(f"{url.removeprefix('https://')}/clients/go")
@@ -255,7 +256,7 @@ def main():
     # Until there is a final release, a plain "npm install" must get the latest candidate.
     is_preview = "-" in version and any("-" not in release for release in released)
     print(NEXT_STEPS.format(url=url, version=version, npm_tag="next" if is_preview else "latest"))
-    if released in ([], [version]):
+    if tagged in ([], [version]):
         print(FIRST_STEPS)
 
 

@@ -9,7 +9,7 @@
 git diff --quiet HEAD || die 'commit your changes first'
 if [ $# -gt 1 ]; then
 	[ "${2:-v$version}" = "v$version" ] || die "the tag is $2, but version $version needs the tag v$version"
-	if ! grep -qxF "$version" src/sql/releases.txt || ! grep -qxF "Homepage: $3" debian/control.in; then
+	if ! grep -qxF "$version v$version" src/sql/releases.txt || ! grep -qxF "Homepage: $3" debian/control.in; then
 		die "this commit is not prepared; run: python3 scripts/release/prepare.py $3 CONTACT $version"
 	fi
 fi

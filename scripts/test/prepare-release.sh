@@ -32,7 +32,7 @@ releases()
 	prepare "$@" && bash scripts/release/source.sh "$JOBQ_TMP/out" "v$3" "$1" &&
 		perl scripts/lint/conventions.pl versions &&
 		[ "$(grep -cE "^## $3 - [0-9-]{10}$" CHANGELOG.md)" = 1 ] &&
-		[ "$(grep -cxF "$3" src/sql/releases.txt)" = 1 ] &&
+		[ "$(grep -cxF "$3 v$3" src/sql/releases.txt)" = 1 ] &&
 		! grep -LF "$2" SECURITY.md META.json debian/{changelog,control.in} | grep . &&
 		! grep -LF "$1/blob/v$3/" clients/{node,python}/README.md | grep . &&
 		grep -qx "module $module" clients/go/go.mod &&
@@ -107,8 +107,6 @@ only_reads()
 check 'an invalid URL is refused' refuses 'URL must' prepare git@example.org:jobq a@example.org 1.90.0-rc1
 check 'an invalid contact is refused' refuses 'contact must' prepare $RELEASE_URL nobody 1.90.0-rc1
 check 'an invalid version is refused' refuses 'version must' prepare $RELEASE_URL a@example.org v1.90
-grep -q '^[0-9]' src/sql/releases.txt || check 'the first release must be a candidate' \
-	refuses 'must be a candidate' prepare $RELEASE_URL a@example.org 1.0.0
 check 'an unprepared commit is not released' \
 	refuses 'not prepared' bash scripts/release/source.sh "$JOBQ_TMP/out" '' $MOVED
 echo >>README.md
@@ -151,8 +149,9 @@ done
 
 # A change to SQL bumps the version ahead of the release, whose number may turn out differently.
 prepare $MOVED a@example.org 1.91.0 >/dev/null && sed -i '$d' src/sql/releases.txt
-mkdir -p src/sql/updates && echo '-- a change' >src/sql/updates/jobq--1.90.0--1.91.0.sql
+echo '-- a change' >src/sql/updates/jobq--1.90.0--1.91.0.sql
 git add -A && git commit -qm 'Change the SQL'
+check 'the released version is refused' refuses 'other SQL objects' prepare $MOVED a@example.org 1.90.0
 check 'a candidate after a version bump' releases $MOVED a@example.org 1.91.0-rc1
 check 'its update script is renamed' test -e src/sql/updates/jobq--1.90.0--1.91.0-rc1.sql
 

@@ -5,7 +5,8 @@
  *
  * Package managers and image tags skip releases, and a database is updated only after the server
  * has restarted with the new library. So a library serves the earlier versions of its own minor
- * release, and all versions of the previous one. A release candidate counts as its minor release.
+ * release, and all versions of the previous one. The exception is a release candidate's objects,
+ * whose layout can still change: only the same candidate's library serves them.
  *
  * The Makefile defines JOBQ_VERSION for this file only.
  *
@@ -60,6 +61,9 @@ version_check(const char *sql_version, bool updating)
 	Version sql = parse_version(sql_version);
 	Version library = parse_version(library_version);
 	bool is_newer = version_precedes(library_version, sql_version);
+	bool is_too_old = sql.candidate != PG_INT32_MAX
+						  ? version_precedes(sql_version, library_version)
+						  : sql.major != library.major || sql.minor < library.minor - 1;
 
 	if (is_newer && updating)
 		ereport(ERROR,
@@ -77,7 +81,7 @@ version_check(const char *sql_version, bool updating)
 						sql_version, library_version),
 				 errhint("Install jobq %s or later, and restart the server.", sql_version)));
 	/* The command is in the primary message, because drivers and logs often omit hints. */
-	if (!updating && (sql.major != library.major || sql.minor < library.minor - 1))
+	if (is_too_old && !updating)
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

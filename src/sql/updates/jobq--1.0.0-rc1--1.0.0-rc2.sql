@@ -1,0 +1,1376 @@
+\echo Use "ALTER EXTENSION jobq UPDATE" to load this file. \quit
+SET LOCAL search_path TO pg_catalog, pg_temp;
+SET LOCAL lock_timeout TO '5s'; -- workers would queue up behind our lock requests
+
+-- Many commits called themselves 1.0.0-rc1, but only two were released. We recognize them by a hash
+-- of their columns and functions, which is the same in every PostgreSQL version. This comes first,
+-- because the oldest layouts lack begin_update().
+DO $do$
+BEGIN
+	IF (SELECT encode(sha256(convert_to(
+				string_agg(m.definition, ';' ORDER BY m.definition COLLATE "C"), 'UTF8')), 'hex')
+		FROM pg_extension e
+			JOIN pg_depend d ON (d.refclassid, d.refobjid, d.deptype) = (e.tableoid, e.oid, 'e')
+			JOIN (
+				SELECT p.tableoid, p.oid,
+					concat_ws(' ', p.proname, p.proargnames, replace(p.prosrc, E'\r', ''))
+				FROM pg_proc p
+				UNION ALL
+				SELECT c.tableoid, c.oid, concat_ws(' ', c.relname, a.attnum, a.attname)
+				FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
+				WHERE c.relkind IN ('r', 'v')) m (classid, objid, definition) USING (classid, objid)
+		WHERE e.extname = 'jobq')
+		NOT IN ('827492a384a39aa701c66a1a6eeebf292e14567780d9f0d18d475f2fba1eab82', -- e477849d
+			'19d5332ee97b412f37729cf0e69aa81a8dd6d8d07f02084d68d35523671909fa') -- 3315aad4
+	THEN
+		RAISE EXCEPTION 'cannot update extension "jobq" because it was created by an unreleased build'
+			USING ERRCODE = 'object_not_in_prerequisite_state',
+				DETAIL = 'Version 1.0.0-rc1 can be updated only if it came from commit e477849d or '
+					'3315aad4. Nothing has been changed.',
+				HINT = 'Reinstall the old build, and run it until its queues are empty. Then '
+					'install this version, and run DROP EXTENSION jobq and CREATE EXTENSION jobq, '
+					'which deletes all queues, schedules and history.';
+	END IF;
+END
+$do$;
+SELECT jobq_internal.begin_update();
+
+-- Appends arguments or result columns to a function without changing its OID. See "Adding an
+-- argument or a column" in src/sql/README.md.
+CREATE PROCEDURE jobq_internal.extend_signature(target regproc, signature text)
+	LANGUAGE plpgsql
+AS $$
+BEGIN
+	EXECUTE format('CREATE FUNCTION jobq_internal.new_form %s LANGUAGE plpgsql AS ''BEGIN END''',
+		signature);
+	UPDATE pg_proc f
+	SET pronargs = n.pronargs, pronargdefaults = n.pronargdefaults,
+		proargdefaults = n.proargdefaults, proargtypes = n.proargtypes,
+		proallargtypes = n.proallargtypes, proargmodes = n.proargmodes, proargnames = n.proargnames
+	FROM pg_proc n
+	WHERE f.oid = target AND n.oid = to_regproc('jobq_internal.new_form');
+	DROP FUNCTION jobq_internal.new_form;
+END
+$$;
+
+-- Replaces a new function's default privileges with a grant to the database owner, as end.sql does.
+CREATE PROCEDURE jobq_internal.restrict_to_owner(target regproc)
+	LANGUAGE plpgsql
+AS $$
+BEGIN
+	EXECUTE format('REVOKE ALL ON ROUTINE %s FROM %s', target, (
+		SELECT concat_ws(', ', 'PUBLIC', string_agg(a.grantee::regrole::text, ', '))
+		FROM pg_proc p, aclexplode(p.proacl) a
+		WHERE p.oid = target AND a.grantee NOT IN (0, p.proowner)));
+	EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO pg_database_owner WITH GRANT OPTION', target);
+END
+$$;
+
+--
+-- Tables
+--
+
+CREATE OR REPLACE FUNCTION jobq_internal.prepare_for_failover(o jobq.outbox, is_resend boolean) RETURNS void
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	current_timeline text := left(pg_walfile_name(pg_current_wal_lsn()), 8);
+	has_standby boolean := current_setting('synchronous_standby_names') <> '';
+BEGIN
+	IF has_standby AND current_setting('synchronous_commit') IN ('off', 'local') THEN
+		SET LOCAL synchronous_commit = on;
+	END IF;
+	UPDATE jobq_internal.outbox_sender s SET timeline = current_timeline, synchronous = has_standby
+	WHERE s.name = o.sender
+		AND (s.timeline, s.synchronous) IS DISTINCT FROM (current_timeline, has_standby)
+		AND (is_resend OR s.timeline IS NULL OR s.timeline = current_timeline);
+END
+$$;
+
+-- Only e477849d needs this block. The rest of the script works on either layout.
+DO $do$
+BEGIN
+	IF EXISTS (SELECT FROM pg_attribute
+		WHERE attrelid = 'jobq_internal.job'::regclass AND attname = 'unstarted')
+	THEN
+		RETURN;
+	END IF;
+
+	-- no_transaction takes the position of was_dead. The UPDATE moves rows, which is safe because
+	-- the row addresses in tickets and leases are only hints (see store_job_fetch()).
+	ALTER TABLE jobq_internal.job RENAME was_dead TO no_transaction;
+	ALTER TABLE jobq_internal.job ADD was_dead boolean, ADD unstarted boolean;
+	UPDATE jobq_internal.job SET was_dead = no_transaction, no_transaction = NULL
+	WHERE no_transaction IS NOT NULL;
+
+	ALTER TABLE jobq_internal.outbox_sender ADD timeline text, ADD synchronous boolean;
+	CREATE INDEX outbox_received ON jobq.outbox (received_at) WHERE error IS NULL;
+	CALL jobq_internal.restrict_to_owner('jobq_internal.prepare_for_failover');
+END
+$do$;
+
+--
+-- Functions and views
+--
+
+CALL jobq_internal.extend_signature('jobq.release', $$
+	(job_id bigint, token bigint, delay interval DEFAULT '0',
+	reason text DEFAULT NULL, no_handler boolean DEFAULT false,
+	no_transaction boolean DEFAULT false)
+	RETURNS text$$);
+CALL jobq_internal.extend_signature('jobq.release_many', $$
+	(job_ids bigint[], tokens bigint[], delay interval DEFAULT '0',
+	reason text DEFAULT NULL, no_handler boolean DEFAULT false,
+	no_transaction boolean DEFAULT false)
+	RETURNS TABLE (job_id bigint, status text)$$);
+CALL jobq_internal.extend_signature('jobq.metric_values', $$
+	()
+	RETURNS TABLE (name text, queue text, le float8, value float8, kind text, severity text)$$);
+CALL jobq_internal.extend_signature('jobq_internal.outboxes', $$
+	()
+	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,
+		started timestamptz, busy_since timestamptz, needs_resend boolean, synchronous boolean)$$);
+CREATE OR REPLACE FUNCTION jobq_internal.outboxes()
+	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,
+		started timestamptz, busy_since timestamptz, needs_resend boolean, synchronous boolean)
+	LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+SELECT s.subname::text, o.role::text, s.subenabled, w.pid IS NOT NULL,
+	coalesce(e.apply_error_count, 0), a.backend_start,
+	CASE a.state WHEN 'active' THEN a.state_change END,
+	CASE WHEN NOT pg_is_in_recovery()
+		THEN o.timeline <> left(pg_walfile_name(pg_current_wal_lsn()), 8) END IS TRUE,
+	o.synchronous
+FROM pg_subscription s
+	JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
+	LEFT JOIN jobq_internal.outbox_sender o ON o.name = s.subname
+	-- A subscription that isn't replicating the outbox table does not count as connected.
+	LEFT JOIN pg_subscription_rel r
+		ON r.srsubid = s.oid AND r.srrelid = 'jobq.outbox'::regclass AND r.srsubstate = 'r'
+	LEFT JOIN pg_stat_subscription w
+		ON w.subid = r.srsubid AND w.relid IS NULL AND w.received_lsn IS NOT NULL
+	LEFT JOIN pg_stat_subscription_stats e ON e.subid = s.oid
+	LEFT JOIN pg_stat_activity a ON a.pid = w.pid
+WHERE s.subpublications @> '{jobq_outbox}';
+END;
+
+CREATE OR REPLACE FUNCTION jobq_internal.enqueue_received(o jobq.outbox) RETURNS jobq.outbox
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+	SET DateStyle = 'ISO, YMD' SET IntervalStyle = postgres SET TimeZone = 'UTC'
+AS $$
+DECLARE
+	own_role text := current_setting('role');
+	sender_role text := (SELECT s.role FROM jobq_internal.outbox_sender s WHERE s.name = o.sender);
+	on_conflict text := coalesce(nullif(o.options ->> 'on_conflict', 'error'), 'keep');
+	has_window boolean := o.options ?& '{unique_key,unique_for}' AND on_conflict = 'keep';
+	unique_for interval;
+	after bigint[];
+	began timestamptz := jobq.clock();
+	hint text;
+BEGIN
+	IF sender_role IS NULL THEN
+		RAISE EXCEPTION 'no role is configured for outbox "%"',
+			o.sender USING ERRCODE = 'undefined_object';
+	END IF;
+	IF o.options ? 'batch' THEN
+		RAISE EXCEPTION 'batches are not supported through an outbox'
+			USING ERRCODE = 'feature_not_supported';
+	END IF;
+	IF o.options ?| '{group_key,unique_key}' THEN
+		PERFORM jobq_internal.check_received_order(o, sender_role);
+	END IF;
+	unique_for := o.options ->> 'unique_for';
+	IF has_window THEN
+		SELECT w.job_id INTO o.job_id
+		FROM (
+			SELECT * FROM jobq.outbox w
+			WHERE hashtext(w.options ->> 'unique_key') = hashtext(o.options ->> 'unique_key')
+				AND w.error IS NULL AND w.options IS NOT NULL
+				AND w.options -> 'unique_key' = o.options -> 'unique_key' AND w.queue = o.queue
+				AND w.sender IN (SELECT s.name FROM jobq_internal.outbox_sender s
+					WHERE s.role = sender_role)
+			ORDER BY w.enqueued_at DESC LIMIT 1) w
+		WHERE w.enqueued_at + (w.options ->> 'unique_for')::interval > o.enqueued_at
+			-- A reservation that has gone before its time was released by deleting its job.
+			AND (w.enqueued_at + (w.options ->> 'unique_for')::interval <= clock_timestamp()
+				OR EXISTS (
+					SELECT FROM jobq_internal.unique_window r
+						JOIN jobq_internal.queue q ON q.id = r.queue_id
+					WHERE q.name = o.queue AND r.unique_key = o.options ->> 'unique_key'
+						AND r.job_id = w.job_id));
+		IF FOUND THEN
+			SELECT NULL, NULL, NULL, NULL INTO o.payload, o.headers, o.options, o.error;
+			RETURN o;
+		END IF;
+		IF unique_for > '0' THEN
+			unique_for := o.enqueued_at + unique_for - clock_timestamp();
+			unique_for := CASE WHEN unique_for >= '1 ms' THEN unique_for END;
+		END IF;
+	END IF;
+	IF o.options ? 'after' THEN
+		SELECT array_agg((
+			SELECT b.job_id FROM jobq.outbox b JOIN jobq_internal.outbox_sender s
+				ON s.name = b.sender
+			WHERE b.source = o.source AND b.id = a::bigint AND s.role = sender_role
+			ORDER BY b.enqueued_at DESC LIMIT 1))
+		INTO after
+		FROM jsonb_array_elements_text(o.options -> 'after') a;
+		IF array_position(after, NULL) IS NOT NULL THEN
+			RAISE EXCEPTION 'outbox job % in "after" is unknown, or was rejected',
+				o.options -> 'after' ->> array_position(after, NULL) - 1
+				USING ERRCODE = 'undefined_object';
+		END IF;
+	END IF;
+	PERFORM set_config('role', sender_role, true);
+	o.job_id := jobq._enqueue_json(o.queue, o.payload,
+		coalesce(o.options - 'expires_at', '{}') || jsonb_build_object('headers', o.headers,
+			'on_conflict', on_conflict, 'unique_for', unique_for, 'after', after)
+		-- A job that expired in transit is still enqueued, and then expires in the normal way.
+		|| CASE WHEN o.options ? 'expires_at' THEN jsonb_build_object('expires_in',
+				greatest((o.options ->> 'expires_at')::timestamptz - clock_timestamp(), '1 ms'))
+			ELSE '{}' END);
+	PERFORM set_config('role', own_role, true);
+	o.options := (
+		SELECT jsonb_build_object('unique_key', j.unique_key,
+			'unique_for', o.options -> 'unique_for')
+		FROM jobq_internal.job j WHERE has_window AND j.id = o.job_id AND j.created >= began);
+	SELECT NULL, NULL, NULL INTO o.payload, o.headers, o.error;
+	RETURN o;
+EXCEPTION WHEN OTHERS THEN
+	-- Record errors caused by the job itself, so that one bad job doesn't stall replication.
+	-- Rethrow anything else, such as a full disk, so that the transaction is retried.
+	IF left(SQLSTATE, 2) NOT IN ('0A', '22', '23', '42', '54', 'JQ') THEN
+		RAISE;
+	END IF;
+	RAISE WARNING 'outbox job % from database % was rejected: %', o.id, o.source, SQLERRM
+		USING HINT = 'Fix the problem, then call jobq.retry_outbox().';
+	GET STACKED DIAGNOSTICS hint = PG_EXCEPTION_HINT;
+	o.error := concat(SQLERRM, E'\nHINT: ' || nullif(hint, ''));
+	RETURN o;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION jobq_internal.receive_job() RETURNS trigger
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	subscription text := (
+		SELECT s.subname FROM pg_stat_get_subscription(NULL) w
+			JOIN pg_subscription s ON s.oid = w.subid
+		WHERE w.pid = pg_backend_pid() AND s.subpublications @> '{jobq_outbox}');
+	sender_role text;
+BEGIN
+	-- Allow changes that don't come from an outbox subscription, such as those made by a restore,
+	-- by whole-database replication or by jobq itself.
+	IF subscription IS NULL THEN
+		RETURN CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
+	END IF;
+	IF TG_OP <> 'INSERT' THEN
+		RAISE EXCEPTION 'outbox "%" sent %, but only INSERT is allowed', subscription, TG_OP
+			USING ERRCODE = 'insufficient_privilege',
+			HINT = 'Set publish = ''insert'' on the outbox''s publication.';
+	END IF;
+	SELECT s.role INTO sender_role FROM jobq_internal.outbox_sender s WHERE s.name = subscription;
+	IF NOT FOUND THEN
+		RAISE EXCEPTION 'no role is configured for outbox "%"', subscription
+			USING ERRCODE = 'undefined_object', HINT = 'Call jobq.receive_outbox() to assign a '
+				'role.';
+	END IF;
+	-- Don't let a disabled clone of this server consume jobs that are meant for the original.
+	IF NOT current_setting('jobq.enabled')::boolean THEN
+		RAISE EXCEPTION 'cannot receive outbox jobs because jobq.enabled is off'
+			USING ERRCODE = 'object_not_in_prerequisite_state';
+	END IF;
+	-- Overwrite any values that the sender supplied for these columns.
+	NEW.sender := subscription;
+	NEW.received_at := clock_timestamp();
+	NEW.job_id := NULL;
+	-- publish_outbox() marks a resend with ID 0, which is not a job.
+	PERFORM jobq_internal.prepare_for_failover(NEW, is_resend => NEW.id = 0);
+	IF NEW.id = 0 OR EXISTS (
+		SELECT FROM jobq.outbox o JOIN jobq_internal.outbox_sender s ON s.name = o.sender
+		WHERE o.source = NEW.source AND o.id = NEW.id AND o.enqueued_at = NEW.enqueued_at
+			AND s.role = sender_role)
+	THEN
+		RETURN NULL;
+	END IF;
+	-- The scheduler deletes received rows after 30 days (see trim_history.c), so we can't tell
+	-- whether an older job is a duplicate.
+	IF NEW.enqueued_at < NEW.received_at - interval '30 days' THEN
+		NEW.error := 'the job is older than 30 days, so it may be a duplicate';
+		RETURN NEW;
+	END IF;
+	RETURN jobq_internal.enqueue_received(NEW);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAULT 'jobq_outbox')
+	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	previous jobq_internal.outbox_sender;
+BEGIN
+	PERFORM jobq.metrics(); -- raises an error if jobq is not usable in this database
+	IF connection IS NULL OR role IS NULL OR name IS NULL THEN
+		RAISE EXCEPTION 'connection, role and name must not be null'
+			USING ERRCODE = 'null_value_not_allowed';
+	END IF;
+	IF name !~ '^jobq_outbox[a-z0-9_]{0,52}$' THEN
+		RAISE EXCEPTION 'invalid outbox name "%"', name
+			USING ERRCODE = 'invalid_parameter_value',
+			HINT = 'The name must start with "jobq_outbox" and consist of at most 63 lowercase '
+				'letters, digits, and underscores.';
+	END IF;
+	DELETE FROM jobq_internal.outbox_sender s WHERE s.name = receive_outbox.name
+		RETURNING s.* INTO previous;
+	IF NOT EXISTS (SELECT FROM pg_roles r WHERE r.rolname::text = role) THEN
+		RAISE EXCEPTION 'role "%" does not exist', role
+			USING ERRCODE = 'undefined_object',
+			HINT = 'Create a role for the application, and grant it access with '
+				'jobq.grant_queue().';
+	END IF;
+	INSERT INTO jobq_internal.outbox_sender
+		VALUES (name, role, previous.timeline, previous.synchronous);
+	IF EXISTS (
+		SELECT FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
+		WHERE s.subname = name AND d.datname = current_database())
+	THEN
+		-- Detach the slot first, so that DROP SUBSCRIPTION doesn't contact the publisher and can
+		-- run inside a transaction.
+		EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name);
+		EXECUTE format('ALTER SUBSCRIPTION %I SET (slot_name = NONE)', name);
+		EXECUTE format('DROP SUBSCRIPTION %I', name);
+	END IF;
+	-- Disable the initial table copy and streaming of in-progress transactions, since neither
+	-- preserves the order of the jobs. publish_outbox() resends the existing rows in order.
+	EXECUTE format('CREATE SUBSCRIPTION %I CONNECTION %L PUBLICATION jobq_outbox'
+		' WITH (create_slot = false, slot_name = %L, copy_data = false, streaming = off)',
+		name, connection, name);
+END
+$$;
+
+CREATE OR REPLACE VIEW jobq.status WITH (security_barrier) AS
+WITH problem AS MATERIALIZED (
+	SELECT p.kind, p.queue, p.ordinality FROM jobq.problems() WITH ORDINALITY p
+)
+SELECT q.queue,
+	CASE WHEN u.watches THEN coalesce(p.kind, CASE
+		WHEN q.paused THEN 'paused'
+		WHEN q.oldest_ready_age >= interval '1 min' THEN 'waiting'
+		ELSE 'ok' END) END AS condition,
+	q.ready,
+	q.active,
+	q.dead,
+	q.oldest_ready_age,
+	CASE WHEN u.watches THEN coalesce(w.workers, 0) END AS workers
+FROM jobq.queues q
+	CROSS JOIN LATERAL (SELECT q.privileges && '{read,consume,manage}'
+		OR pg_has_role('pg_monitor', 'USAGE')) u (watches)
+	LEFT JOIN LATERAL (SELECT p.kind
+		FROM problem p
+		WHERE u.watches AND (p.queue = q.queue
+			OR p.kind IN ('disabled', 'not_adopted', 'stalled_commit', 'standby'))
+		ORDER BY p.ordinality
+		LIMIT 1) p ON true
+	LEFT JOIN (SELECT w.queue, count(*) AS workers
+		FROM jobq.workers w
+		WHERE w.state <> 'silent' AND (w.jobs > 0 OR w.library IS DISTINCT FROM 'executor')
+		GROUP BY w.queue) w ON w.queue = q.queue
+ORDER BY q.queue;
+
+CREATE OR REPLACE FUNCTION jobq.verify()
+	RETURNS TABLE (rule text, detail text)
+	LANGUAGE sql STABLE SECURITY DEFINER ROWS 10
+	SET search_path = pg_catalog, pg_temp
+	SET enable_nestloop = off
+	SET jit = off
+BEGIN ATOMIC
+	WITH RECURSIVE
+	-- The state of each live job. Ignore lease entries for jobs that finished or left the lease.
+	job_state AS MATERIALIZED (
+		SELECT 'ready' AS kind, CASE r.lane WHEN 1 THEN r.seq ELSE r.job_id END AS job_id,
+			r.queue_id, r.priority, r.attempt
+		FROM jobq_internal.ready r WHERE r.group_id IS NULL
+		UNION ALL
+		SELECT CASE WHEN d.suspended THEN 'suspended' WHEN d.visible_at = 'infinity' THEN 'pending'
+				ELSE 'delayed' END,
+			d.job_id, d.queue_id, d.priority, d.attempt
+		FROM jobq_internal.delayed d WHERE coalesce(d.group_id, 0) = 0
+		UNION ALL
+		SELECT 'group_backlog', n.job_id, g.queue_id, n.priority, n.attempt
+		FROM jobq_internal.group_backlog n
+			LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
+		UNION ALL
+		SELECT 'lease', h.job_id, h.queue_id, NULL, h.attempt
+		FROM (
+			SELECT unnest(l.job_ids) AS job_id, unnest(l.attempts) AS attempt, l.queue_id, l.token
+			FROM jobq_internal.lease l) h
+			JOIN jobq_internal.job j ON j.id = h.job_id AND (j.left_token >= h.token) IS NOT TRUE
+	),
+	-- Jobs whose dependency rows the scheduler has not updated yet.
+	unresolved AS MATERIALIZED (
+		SELECT DISTINCT u.job_id, u.from_job IS NULL AS dependent FROM jobq_internal.unresolved u
+		WHERE NOT u.cancels
+	),
+	-- The next CTEs find jobs that are waiting for other jobs. behind_outgoing lists jobs that must
+	-- wait for an outdated job with the same unique key. waiter lists all jobs that are pending, or
+	-- are suspended in await().
+	behind_outgoing AS (
+		SELECT j.id AS job_id, o.id AS leaving
+		FROM jobq_internal.job o
+			JOIN jobq_internal.job j ON j.queue_id = o.queue_id AND j.unique_key = o.unique_key
+			JOIN jobq_internal.queue q ON q.id = o.queue_id
+		WHERE o.outdated AND j.id <> o.id
+			AND (j.group_key = o.group_key AND q.group_concurrency IS NULL) IS NOT TRUE),
+	waiter AS MATERIALIZED (
+		SELECT d.job_id FROM jobq_internal.delayed d
+		WHERE d.visible_at = 'infinity' AND coalesce(d.group_id, 0) = 0
+	),
+	-- Dependencies that are keeping a job pending.
+	awaited AS MATERIALIZED (
+		SELECT d.job_id, d.on_job, d.ended FROM jobq_internal.dependency d
+		WHERE d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R')
+	),
+	parallel AS MATERIALIZED (
+		SELECT g.id AS group_id
+		FROM jobq_internal.job_group g
+			JOIN jobq_internal.queue q ON q.id = g.queue_id
+		WHERE q.group_concurrency IS NOT NULL
+	),
+	-- Each group's ticket, or the row that currently takes its place.
+	group_ticket AS MATERIALIZED (
+		SELECT 'ready' AS kind, r.group_id, r.job_id, r.queue_id, r.from_group_seq, r.leases
+		FROM jobq_internal.ready r WHERE r.group_id IS NOT NULL
+		UNION ALL
+		SELECT 'delayed', d.group_id, d.job_id, d.queue_id, d.from_group_seq, d.leases
+		FROM jobq_internal.delayed d
+		WHERE d.group_id = d.job_id OR d.group_id <> 0 AND d.from_group_seq <> 0
+		UNION ALL
+		SELECT 'blocked_group', h.group_id, h.group_id, h.queue_id, h.from_group_seq, NULL
+		FROM jobq_internal.blocked_group h
+		UNION ALL
+		SELECT 'lease', l.group_id, l.group_id, l.queue_id, NULL, NULL
+		FROM jobq_internal.lease l
+		WHERE l.group_id IS NOT NULL
+			AND NOT EXISTS (SELECT FROM parallel p WHERE p.group_id = l.group_id)
+		UNION ALL
+		SELECT 'group_use', u.group_id, u.group_id, u.queue_id, NULL, NULL
+		FROM jobq_internal.group_use u WHERE u.parked
+	),
+	-- For each parallel group, the actual number of leases and the number according to its
+	-- counters.
+	parallel_use AS MATERIALIZED (
+		SELECT u.group_id, u.queue_id, u.parked, u.partial, u.heads,
+			coalesce(l.leases, 0) AS leases, coalesce(r.leases, 0) AS unreconciled,
+			greatest(u.started, t.leases) - u.ended AS counted,
+			coalesce(s.concurrency, q.group_concurrency) AS concurrency
+		FROM jobq_internal.group_use u
+			JOIN jobq_internal.job_group g ON g.id = u.group_id
+			JOIN jobq_internal.queue q ON q.id = g.queue_id
+			LEFT JOIN jobq_internal.group_setting s ON s.queue_id = g.queue_id
+				AND s.group_key = g.group_key
+			LEFT JOIN group_ticket t ON t.group_id = u.group_id
+			LEFT JOIN (SELECT l.group_id, count(*) AS leases FROM jobq_internal.lease l
+				GROUP BY l.group_id) l ON l.group_id = u.group_id
+			LEFT JOIN (SELECT d.group_id, sum(d.leases) AS leases FROM jobq_internal.delayed d
+				WHERE d.group_id <> d.job_id GROUP BY d.group_id) r ON r.group_id = u.group_id
+	),
+	-- Unfinished jobs in group leases.
+	leased AS MATERIALIZED (
+		SELECT h.group_id, h.job_id, h.group_seq
+		FROM (
+			SELECT l.group_id, unnest(l.job_ids) AS job_id, unnest(l.group_seqs) AS group_seq
+			FROM jobq_internal.lease l WHERE l.group_id IS NOT NULL) h
+			JOIN jobq_internal.job j ON j.id = h.job_id
+	),
+	leased_group AS (
+		SELECT l.group_id, max(l.group_seq) AS last FROM leased l GROUP BY l.group_id
+	),
+	backlog AS MATERIALIZED (
+		SELECT n.group_id, min(n.group_seq) AS first FROM jobq_internal.group_backlog n
+		GROUP BY n.group_id
+	),
+	state_count AS (
+		SELECT s.job_id, count(*) AS n,
+			count(*) FILTER (WHERE s.kind = 'ready') AS ready,
+			count(*) FILTER (WHERE s.kind IN ('delayed', 'suspended')) AS delayed,
+			count(*) FILTER (WHERE s.kind = 'pending') AS pending,
+			count(*) FILTER (WHERE s.kind = 'lease') AS lease,
+			count(*) FILTER (WHERE s.kind = 'group_backlog') AS backlog
+		FROM job_state s
+		GROUP BY s.job_id
+	),
+	dead_letter_chain AS (
+		SELECT q.id AS start, q.dead_letter_queue AS id
+		FROM jobq_internal.queue q WHERE q.dead_letter_queue IS NOT NULL
+		UNION
+		SELECT c.start, q.dead_letter_queue
+		FROM dead_letter_chain c
+			JOIN jobq_internal.queue q ON q.id = c.id
+		WHERE q.dead_letter_queue IS NOT NULL
+	),
+	last_block AS MATERIALIZED (
+		SELECT s.last_value - CASE WHEN s.is_called THEN 0 ELSE 1 END AS block
+		FROM jobq_internal.job_block_seq s
+	),
+	true_counts AS (
+		SELECT q.id AS queue_id, coalesce(s.ready, 0) AS ready, coalesce(s.delayed, 0) AS delayed,
+			coalesce(s.pending, 0) AS pending, coalesce(s.active, 0) AS active,
+			coalesce(s.suspended, 0) AS suspended, coalesce(d.dead, 0) AS dead
+		FROM jobq_internal.queue q
+			LEFT JOIN (
+				SELECT s.queue_id,
+					count(*) FILTER (WHERE s.kind = 'ready') AS ready,
+					count(*) FILTER (WHERE s.kind = 'delayed') AS delayed,
+					count(*) FILTER (WHERE s.kind = 'pending') AS pending,
+					count(*) FILTER (WHERE s.kind = 'suspended') AS suspended,
+					count(*) FILTER (WHERE s.kind = 'lease') AS active
+				FROM (
+					SELECT s.queue_id, CASE WHEN s.kind <> 'group_backlog' THEN s.kind
+						WHEN n.job_id IS NULL THEN 'ready'
+						WHEN n.suspended THEN 'suspended' ELSE 'delayed' END AS kind
+					FROM job_state s
+						LEFT JOIN jobq_internal.group_backlog n
+							ON n.job_id = s.job_id AND n.not_before IS NOT NULL) s
+				GROUP BY s.queue_id) s ON s.queue_id = q.id
+			LEFT JOIN (
+				SELECT d.queue_id, count(*) AS dead
+				FROM jobq_internal.dead_letter d
+				GROUP BY d.queue_id) d ON d.queue_id = q.id
+	),
+	-- Returns a row only if it is safe to check the shared-memory counters.
+	quiet AS MATERIALIZED (
+		SELECT pg_snapshot_xmax(pg_current_snapshot()) AS next_xid
+		WHERE now() = statement_timestamp()
+			AND pg_current_xact_id_if_assigned() IS NULL
+			AND NOT EXISTS (SELECT FROM pg_snapshot_xip(pg_current_snapshot()))
+			AND NOT EXISTS (SELECT FROM pg_locks l
+				WHERE l.locktype = 'transactionid' AND l.mode = 'ExclusiveLock' AND l.granted)
+	),
+	-- Call queue_counts() in the select list, so that it is evaluated after the "quiet" check.
+	counts AS MATERIALIZED (
+		SELECT q.id AS queue_id, jobq_internal.queue_counts(q.id) AS c, quiet.next_xid
+		FROM quiet, jobq_internal.queue q
+	)
+
+	-- A live job must have exactly one state, or none if it is about to join a backlog at commit.
+	SELECT 'job_state',
+		format('Job %s should be in exactly one state, but is in %s: '
+			'ready %s, delayed %s, pending %s, backlog %s, lease %s.',
+		j.id, coalesce(s.n, 0), coalesce(s.ready, 0), coalesce(s.delayed, 0),
+		coalesce(s.pending, 0), coalesce(s.backlog, 0), coalesce(s.lease, 0))
+	FROM jobq_internal.job j
+		LEFT JOIN state_count s ON s.job_id = j.id
+		LEFT JOIN jobq_internal.joining() g (job_id) ON g.job_id = j.id
+	WHERE coalesce(s.n, 0) <> CASE WHEN g.job_id IS NULL THEN 1 ELSE 0 END
+	UNION ALL
+	-- Every job ticket must reference a live job.
+	SELECT 'ticket_without_job',
+		format('A %s row in queue %s references job %s, which does not exist.',
+		s.kind, s.queue_id, coalesce(s.job_id::text, 'NULL'))
+	FROM job_state s
+		LEFT JOIN jobq_internal.job j ON j.id = s.job_id
+	WHERE j.id IS NULL
+	UNION ALL
+	-- A ticket must have the same queue and priority as its job.
+	SELECT 'ticket_differs',
+		format('Job %s has queue %s and priority %s, but its %s row has queue %s%s.',
+		j.id, j.queue_id, j.priority, s.kind, s.queue_id, ' and priority ' || s.priority::text)
+	FROM job_state s
+		JOIN jobq_internal.job j ON j.id = s.job_id
+	WHERE s.queue_id <> j.queue_id OR s.priority <> j.priority
+	UNION ALL
+	-- Job tickets use lanes 0, 1 and 4, and group tickets use lanes 2, 3 and 5. A new job's seq
+	-- must equal its ID.
+	SELECT 'ticket_lane',
+		format('Ready ticket %s has an invalid combination of lane %s and job ID %s.',
+		r.seq, r.lane, coalesce(r.job_id::text, 'NULL'))
+	FROM jobq_internal.ready r
+	WHERE CASE WHEN r.group_id IS NULL
+		THEN r.lane NOT IN (0, 1, 4) OR r.lane = 1 AND r.job_id <> r.seq
+		ELSE r.lane NOT IN (2, 3, 5) END
+	UNION ALL
+	SELECT 'crashes',
+		format('Job %s has a negative counter: crashes is %s and free_attempts is %s.',
+		j.id, coalesce(j.crashes, 0), coalesce(j.free_attempts, 0))
+	FROM jobq_internal.job j
+	WHERE j.crashes < 0 OR j.free_attempts < 0
+	UNION ALL
+	-- dequeue() identifies suspected poison jobs by their lane or backlog row, so these must agree
+	-- with the job's crash count.
+	SELECT 'crashes',
+		format('Job %s has crashed %s times in a row, but its %s row %s it as a suspected poison '
+			'job.',
+		j.id, coalesce(j.crashes, 0), t.kind,
+		CASE WHEN t.suspect THEN 'marks' ELSE 'does not mark' END)
+	FROM (
+		SELECT 'ready' AS kind, r.job_id, r.lane = 4 AS suspect
+		FROM jobq_internal.ready r WHERE r.lane IN (0, 4)
+		UNION ALL
+		SELECT 'group_backlog', n.job_id, coalesce(n.crashes, 0) >= 2
+		FROM jobq_internal.group_backlog n) t
+		JOIN jobq_internal.job j ON j.id = t.job_id
+	WHERE t.suspect <> (coalesce(j.crashes, 0) >= 2)
+	UNION ALL
+	-- A suspected poison job must be leased alone, unless an in-database handler is running it.
+	-- Note that saving a step can reset the job's crash count to 0 during the lease.
+	SELECT 'suspect_lease',
+		CASE WHEN coalesce(j.crashes, 0) < 2
+			THEN format('Job %s is not a suspected poison job, but lease %s marks it as one.',
+				j.id, h.token)
+		WHEN h.jobs > 1
+			THEN format('Suspected poison job %s must be leased alone, but lease %s has %s jobs.',
+				j.id, h.token, h.jobs)
+		WHEN h.holder IS NULL
+			THEN format('Job %s is a suspected poison job, but lease %s does not mark it as one.',
+				j.id, h.token)
+		ELSE format('Job %s has crashed %s times in a row, but lease %s records %s crashes.',
+			j.id, j.crashes, h.token, coalesce(h.crashes, 0)) END
+	FROM (
+		SELECT l.token, l.crashes, l.holder, cardinality(l.job_ids) AS jobs,
+			unnest(l.job_ids) AS job_id
+		FROM jobq_internal.lease l WHERE coalesce(l.session, 0) >= 0) h
+		JOIN jobq_internal.job j ON j.id = h.job_id AND (j.left_token >= h.token) IS NOT TRUE
+	WHERE CASE WHEN j.crashes >= 2
+		THEN h.jobs > 1 OR h.holder IS NULL OR h.crashes IS DISTINCT FROM j.crashes
+		ELSE h.holder IS NOT NULL AND j.crashes IS DISTINCT FROM 0 END
+	UNION ALL
+	SELECT 'ticket_seq', format('%s ready tickets have the same seq %s.', count(*), r.seq)
+	FROM jobq_internal.ready r
+	GROUP BY r.seq
+	HAVING count(*) > 1
+	UNION ALL
+	-- A job must appear exactly once across the job, history and dead_letter tables.
+	SELECT 'job_twice',
+		format('Job %s is stored %s times (live: %s, history: %s, dead letters: %s).',
+		f.id, count(*),
+		count(*) FILTER (WHERE f.kind = 1), count(*) FILTER (WHERE f.kind = 2),
+		count(*) FILTER (WHERE f.kind = 3))
+	FROM (
+		SELECT j.id, 1 AS kind FROM jobq_internal.job j
+		UNION ALL
+		SELECT h.id, 2 FROM jobq_internal.history h
+		UNION ALL
+		SELECT d.id, 3 FROM jobq_internal.dead_letter d) f
+	GROUP BY f.id
+	HAVING count(*) > 1
+	UNION ALL
+	SELECT 'history',
+		format('Finished job %s has an invalid state or attempt number (state '
+		'%s, attempt %s of %s).',
+		h.id, h.state, h.attempt, h.max_attempts)
+	FROM jobq_internal.history h
+	WHERE h.state NOT IN ('c', 'x', 'e') OR h.attempt NOT BETWEEN 0 AND h.max_attempts
+	UNION ALL
+	-- A history table is truncated at its latest time in history_expiry, so none of its jobs may
+	-- expire later than that.
+	SELECT 'history_expiry',
+		format('Job %s should be retained until %s, but its table history_%s %s.',
+		h.id, h.expiry, h.part, coalesce('expires at ' || e.expiry::text, 'has no expiry time'))
+	FROM jobq_internal.history h
+		LEFT JOIN (SELECT e.part, max(e.expiry) AS expiry FROM jobq_internal.history_expiry e
+			GROUP BY e.part) e ON e.part = h.part
+	WHERE h.part < 32 AND coalesce(h.expiry > e.expiry, true)
+	UNION ALL
+	SELECT 'lost_job',
+		format('Job %s in queue %s is missing from jobq_internal.job (detected at %s).',
+		l.job_id, l.queue_id, l.found)
+	FROM jobq_internal.lost_job l
+	UNION ALL
+	SELECT 'dead_letter', format('Dead job %s has a negative attempt number (%s).', d.id, d.attempt)
+	FROM jobq_internal.dead_letter d
+	WHERE d.attempt < 0
+	UNION ALL
+	SELECT 'lease_arrays',
+		format('Lease %s has malformed arrays (%s jobs, %s TIDs, %s attempts, cancel bits %s).',
+		l.token, cardinality(l.job_ids), cardinality(l.job_tids), cardinality(l.attempts), l.cancel)
+	FROM jobq_internal.lease l
+	WHERE cardinality(l.job_ids) NOT BETWEEN 1 AND 64
+		OR cardinality(l.job_tids) <> cardinality(l.job_ids)
+		OR cardinality(l.attempts) <> cardinality(l.job_ids)
+		OR array_position(l.job_ids, NULL) IS NOT NULL
+		OR array_position(l.attempts, NULL) IS NOT NULL
+		OR cardinality(l.job_ids) < 64 AND l.cancel >> cardinality(l.job_ids) <> 0
+	UNION ALL
+	-- Every group in job_group must have exactly one ticket.
+	SELECT 'group_ticket',
+		format('Group %s should have exactly one ticket, but has %s%s.',
+		g.id, count(t.kind), ' (' || string_agg(t.kind, ', ') || ')')
+	FROM jobq_internal.job_group g
+		LEFT JOIN group_ticket t ON t.group_id = g.id
+	GROUP BY g.id
+	HAVING count(t.kind) <> 1
+	UNION ALL
+	-- Every group ticket must have a matching job_group row.
+	SELECT 'group_ticket',
+		format('A %s ticket in queue %s references group %s, which does not exist.',
+		t.kind, t.queue_id, t.group_id)
+	FROM group_ticket t
+		LEFT JOIN jobq_internal.job_group g ON g.id = t.group_id AND g.queue_id = t.queue_id
+	WHERE g.id IS NULL
+	UNION ALL
+	-- A group ticket must repeat the group ID in job_id, so that the job_id index can find it.
+	SELECT 'group_ticket',
+		format('The %s ticket for group %s has job ID %s instead of the group''s ID.',
+		t.kind, t.group_id, coalesce(t.job_id::text, 'NULL'))
+	FROM group_ticket t
+	WHERE t.job_id IS DISTINCT FROM t.group_id
+	UNION ALL
+	-- visible_at = infinity means pending, which is valid for jobs but not for groups.
+	SELECT 'group_ticket', format('The delayed ticket for group %s will never become due.',
+		d.group_id)
+	FROM jobq_internal.delayed d
+	WHERE d.group_id <> 0 AND d.visible_at = 'infinity'
+	UNION ALL
+	SELECT 'group_key',
+		format('Group "%s" of queue %s is stored %s times.', g.group_key, g.queue_id, count(*))
+	FROM jobq_internal.job_group g
+	GROUP BY g.queue_id, g.group_key
+	HAVING count(*) > 1
+	UNION ALL
+	-- A group must have a job, unless it is blocked by a dead job or is awaiting cleanup. The
+	-- scheduler cleans up groups that have a delayed ticket or a recheck request. A ready ticket
+	-- can be left over if the last job was removed while a worker was claiming the ticket, and the
+	-- worker then rolled back. The next worker cleans that up.
+	SELECT 'group_empty', format('Group %s has a %s row, but no jobs.', t.group_id, t.kind)
+	FROM group_ticket t
+		LEFT JOIN backlog b ON b.group_id = t.group_id
+		LEFT JOIN leased_group w ON w.group_id = t.group_id
+		LEFT JOIN jobq_internal.blocked_group h ON h.group_id = t.group_id
+	WHERE b.group_id IS NULL AND w.group_id IS NULL
+		AND t.kind NOT IN ('delayed', 'ready', 'group_use')
+		AND h.reason IS DISTINCT FROM 'blocked'
+		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d WHERE d.group_id = t.group_id)
+	UNION ALL
+	SELECT 'group_use',
+		CASE WHEN p.group_id IS NULL
+			THEN format('Group %s has a group_use row, but is not a parallel group.', u.group_id)
+		ELSE format('Parallel group %s should have exactly one group_use row, but has %s.',
+			p.group_id, coalesce(u.n, 0)) END
+	FROM parallel p
+		FULL JOIN (SELECT u.group_id, count(*) AS n FROM jobq_internal.group_use u
+			GROUP BY u.group_id) u
+			ON u.group_id = p.group_id
+	WHERE p.group_id IS NULL OR u.n IS DISTINCT FROM 1
+	UNION ALL
+	SELECT 'group_leases',
+		format('Group %s has %s active leases and %s awaiting recheck, but '
+		'its lease counter is %s.',
+		u.group_id, u.leases, u.unreconciled, u.counted)
+	FROM parallel_use u
+	WHERE u.counted <> u.leases + u.unreconciled
+	UNION ALL
+	-- A parked group has no ticket to claim, and is woken only when one of its leases is released
+	-- or the scheduler rechecks the whole queue. Unless a recheck has been requested, the group
+	-- must either be at its concurrency limit, or hold a lease and have no backlog.
+	SELECT 'group_parked',
+		format('Group %s should not be parked: it is using %s of %s leases and has %s.',
+		u.group_id, u.counted, u.concurrency,
+		CASE WHEN b.group_id IS NULL THEN 'no waiting job' ELSE 'a waiting job' END)
+	FROM parallel_use u
+		LEFT JOIN backlog b ON b.group_id = u.group_id
+	WHERE u.parked AND u.counted < CASE WHEN b.group_id IS NULL THEN 1 ELSE u.concurrency END
+		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d
+			WHERE d.queue_id = u.queue_id AND d.group_id = 9223372036854775807)
+	UNION ALL
+	-- Every job in a parallel group must be reachable from the scan start position for its
+	-- priority.
+	SELECT 'group_heads',
+		format('Job %s in group %s (priority %s, group_seq %s) is unreachable '
+		'from the scan start positions %s.',
+		n.job_id, n.group_id, n.priority, n.group_seq, u.heads)
+	FROM jobq_internal.group_backlog n
+		JOIN parallel_use u ON u.group_id = n.group_id
+	WHERE n.group_seq >> 45 <> n.priority + 32769 OR NOT EXISTS (SELECT FROM unnest(u.heads) h
+		WHERE h <= n.group_seq AND (u.partial OR h >> 45 = n.group_seq >> 45))
+	UNION ALL
+	SELECT 'group_backlog_job',
+		format('The backlog of group %s contains job %s, which belongs to %s in queue %s.',
+		n.group_id, n.job_id, coalesce('group "' || j.group_key || '"', 'no group'), j.queue_id)
+	FROM jobq_internal.group_backlog n
+		JOIN jobq_internal.job j ON j.id = n.job_id
+		LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
+	WHERE (g.queue_id, g.group_key) IS DISTINCT FROM (j.queue_id, j.group_key)
+	UNION ALL
+	SELECT 'group_backlog_job',
+		CASE WHEN j.timeout IS NULL
+			THEN format('Job %s has no timeout, but its group_backlog row has one.', j.id)
+		ELSE format('Job %s has a timeout of %s, but its group_backlog row has no timeout.',
+			j.id, j.timeout) END
+	FROM jobq_internal.group_backlog n
+		JOIN jobq_internal.job j ON j.id = n.job_id
+	WHERE (n.timeout IS NULL) <> (j.timeout IS NULL)
+	UNION ALL
+	-- The scheduler promotes only the first job in a backlog, and only when the group has a due row
+	-- in the delayed table. Any other delayed job would never become ready.
+	SELECT 'group_backlog_wait',
+		format('Job %s in group %s is delayed until %s, but is not scheduled to become ready.',
+		n.job_id, n.group_id, n.not_before)
+	FROM jobq_internal.group_backlog n
+		JOIN backlog b ON b.group_id = n.group_id
+		LEFT JOIN jobq_internal.delayed d ON d.group_id = n.group_id
+	WHERE n.not_before IS NOT NULL AND (n.group_seq > b.first OR d.group_id IS NULL)
+	UNION ALL
+	SELECT 'lease_job',
+		format('The lease on group %s contains job %s, which belongs to %s in queue %s.',
+		l.group_id, l.job_id, coalesce('group "' || j.group_key || '"', 'no group'), j.queue_id)
+	FROM leased l
+		JOIN jobq_internal.job j ON j.id = l.job_id
+		JOIN jobq_internal.job_group g ON g.id = l.group_id
+	WHERE (g.queue_id, g.group_key) IS DISTINCT FROM (j.queue_id, j.group_key)
+	UNION ALL
+	SELECT 'group_backlog_order', format('Group %s has %s jobs with the same group_seq %s.',
+		n.group_id, count(*), n.group_seq)
+	FROM (
+		SELECT n.group_id, n.group_seq FROM jobq_internal.group_backlog n
+		UNION ALL
+		SELECT l.group_id, l.group_seq FROM leased l WHERE l.group_seq IS NOT NULL) n
+	GROUP BY n.group_id, n.group_seq
+	HAVING count(*) > 1
+	UNION ALL
+	-- In a FIFO group, the leased jobs must precede all jobs in the backlog.
+	SELECT 'group_backlog_order',
+		format('Group %s has a leased job with group_seq %s, but its backlog begins at %s.',
+		w.group_id, w.last, b.first)
+	FROM leased_group w
+		JOIN backlog b ON b.group_id = w.group_id
+	WHERE w.last > b.first AND NOT EXISTS (SELECT FROM parallel p WHERE p.group_id = w.group_id)
+	UNION ALL
+	SELECT 'group_backlog_from',
+		format('The %s ticket for group %s starts at group_seq %s, but the backlog begins at %s.',
+		t.kind, t.group_id, t.from_group_seq, b.first)
+	FROM group_ticket t
+		JOIN (SELECT n.group_id, min(n.group_seq) AS first FROM jobq_internal.group_backlog n
+			GROUP BY n.group_id, n.group_seq >> 45) b ON b.group_id = t.group_id
+	WHERE t.from_group_seq > b.first AND t.from_group_seq >> 45 = b.first >> 45
+	UNION ALL
+	SELECT 'lease_group_seqs',
+		format('Lease %s (%s) has an invalid group_seqs value %s for jobs %s.',
+		l.token, coalesce('group ' || l.group_id::text, 'ungrouped'),
+		coalesce(l.group_seqs::text, 'NULL'), l.job_ids)
+	FROM jobq_internal.lease l
+	WHERE (l.group_id IS NULL) <> (l.group_seqs IS NULL)
+		OR l.group_id IS NOT NULL
+			AND (cardinality(l.group_seqs) <> cardinality(l.job_ids)
+				OR array_position(l.group_seqs, NULL) IS NOT NULL
+				OR EXISTS (SELECT FROM generate_subscripts(l.group_seqs, 1) i
+					WHERE l.group_seqs[i] >= l.group_seqs[i + 1]))
+	UNION ALL
+	-- A lease's lane must match its type (job or group), and only group leases can be draining.
+	SELECT 'lease_lane',
+		format('Lease %s (%s) has an invalid lane or drain state: lane = %s, draining = %s, '
+			'drain_told = %s.',
+		l.token, coalesce('group ' || l.group_id::text, 'ungrouped'), l.lane, l.draining::text,
+		coalesce(l.drain_told, false)::text)
+	FROM jobq_internal.lease l
+	WHERE CASE WHEN l.group_id IS NULL THEN l.lane NOT IN (0, 1, 4) OR l.draining
+		ELSE l.lane NOT IN (2, 3, 5) END
+		OR l.drain_told AND NOT l.draining
+	UNION ALL
+	SELECT 'blocked_group',
+		format('The blocked_group row for group %s is invalid: reason = %s, dead_job = %s, '
+			'dead_group_seq = %s.',
+		h.group_id, h.reason, coalesce(h.dead_job::text, 'NULL'),
+		coalesce(h.dead_group_seq::text, 'NULL'))
+	FROM jobq_internal.blocked_group h
+	WHERE h.reason NOT IN ('paused', 'blocked')
+		OR h.reason = 'blocked' AND (h.dead_job IS NULL OR h.dead_group_seq IS NULL)
+		OR h.reason = 'paused' AND (h.dead_job IS NOT NULL OR h.dead_group_seq IS NOT NULL)
+	UNION ALL
+	-- If a ticket is marked as paused but its group is not, nothing will ever resume the group.
+	SELECT 'blocked_group',
+		format('Group %s ("%s") is stuck: it is not paused, but its ticket is marked as paused.',
+		h.group_id, g.group_key)
+	FROM jobq_internal.blocked_group h
+		JOIN jobq_internal.job_group g ON g.id = h.group_id
+		LEFT JOIN jobq_internal.group_setting s ON s.queue_id = g.queue_id
+			AND s.group_key = g.group_key
+	WHERE h.reason = 'paused' AND s.paused IS DISTINCT FROM true
+	UNION ALL
+	SELECT 'blocked_group', format('Group %s is blocked by job %s, which is not dead.',
+		h.group_id, h.dead_job)
+	FROM jobq_internal.blocked_group h
+		JOIN jobq_internal.job j ON j.id = h.dead_job AND j.queue_id = h.queue_id
+	UNION ALL
+	-- The dead job that is blocking a group must precede all jobs in the backlog.
+	SELECT 'group_backlog_order',
+		format('Group %s is blocked at group_seq %s, but its backlog begins at %s.',
+		h.group_id, h.dead_group_seq, b.first)
+	FROM jobq_internal.blocked_group h
+		JOIN backlog b ON b.group_id = h.group_id
+	WHERE h.dead_group_seq >= b.first
+	UNION ALL
+	SELECT 'delayed_group',
+		CASE WHEN j.group_key IS NULL
+			THEN format('Delayed job %s has no group key, but its ticket is marked as grouped.',
+				j.id)
+		ELSE format('Delayed job %s belongs to group "%s", but its ticket is marked as ungrouped.',
+			j.id, j.group_key) END
+	FROM jobq_internal.delayed d
+		JOIN jobq_internal.job j ON j.id = d.job_id
+	WHERE (d.group_id IS NOT NULL) <> (j.group_key IS NOT NULL)
+	UNION ALL
+	SELECT 'job_outside_group',
+		format('Job %s belongs to group "%s", but has an ungrouped ticket or lease.',
+		j.id, j.group_key)
+	FROM jobq_internal.job j
+		JOIN (
+			SELECT CASE r.lane WHEN 1 THEN r.seq ELSE r.job_id END AS job_id
+			FROM jobq_internal.ready r WHERE r.group_id IS NULL
+			UNION ALL
+			SELECT s.job_id FROM job_state s
+			WHERE s.kind = 'lease'
+				AND NOT EXISTS (SELECT FROM leased l WHERE l.job_id = s.job_id)) t
+			ON t.job_id = j.id
+	WHERE j.group_key IS NOT NULL
+	UNION ALL
+	SELECT 'lease_deadline', format('Lease %s expires at %s, after its deadline %s.',
+		l.token, l.lease_until, l.deadline)
+	FROM jobq_internal.lease l
+	WHERE l.lease_until > l.deadline
+	UNION ALL
+	-- free_attempts cannot exceed the number of finished attempts. For an active job, the attempt
+	-- number includes the running attempt, so subtract one.
+	SELECT 'attempt',
+		format('Job %s has free_attempts = %s, but its %s row shows only %s finished attempts.',
+		j.id, coalesce(j.free_attempts, 0), s.kind, s.attempt - (s.kind = 'lease')::int)
+	FROM job_state s
+		JOIN jobq_internal.job j ON j.id = s.job_id
+	WHERE s.attempt - (s.kind = 'lease')::int < coalesce(j.free_attempts, 0)
+	UNION ALL
+	-- A failure must belong to a live job and an attempt that has started. There is no lower bound,
+	-- because failures from before a redrive are numbered 0 and below.
+	SELECT 'failure', format('A failure is recorded for attempt %s of job %s, which %s.',
+		f.attempt, f.job_id,
+		CASE WHEN j.id IS NULL THEN 'has finished or does not exist'
+			ELSE format('is only on attempt %s', s.attempt) END)
+	FROM jobq_internal.failure f
+		LEFT JOIN jobq_internal.job j ON j.id = f.job_id
+		LEFT JOIN job_state s ON s.job_id = f.job_id
+	WHERE j.id IS NULL OR f.attempt > s.attempt
+	UNION ALL
+	-- If a failed attempt records a token or a worker, it must also record a start time.
+	SELECT f.kind,
+		format('Attempt %s of job %s records a lease (token %s, worker %s), but no start time.',
+		f.attempt, f.id, coalesce(f.token::text, 'NULL'), coalesce(f.worker, 'NULL'))
+	FROM (
+		SELECT 'failure' AS kind, f.job_id AS id, f.attempt, f.token, f.started, f.worker
+		FROM jobq_internal.failure f
+		UNION ALL
+		SELECT 'dead_letter', d.id, d.attempt, d.token, d.started, d.worker
+		FROM jobq_internal.dead_letter d) f
+	WHERE f.started IS NULL AND (f.token IS NOT NULL OR f.worker IS NOT NULL)
+	UNION ALL
+	SELECT 'failure',
+		format('There are %s failure records for attempt %s of job %s.',
+			count(*), f.attempt, f.job_id)
+	FROM jobq_internal.failure f
+	GROUP BY f.job_id, f.attempt
+	HAVING count(*) > 1
+	UNION ALL
+	SELECT 'step',
+		format('Job %s %s step row (kind "%s", name "%s").', p.job_id,
+		CASE WHEN j.id IS NULL THEN 'has finished or does not exist, but still has a'
+			ELSE 'has an invalid' END,
+		p.kind, p.name)
+	FROM jobq_internal.step p
+		LEFT JOIN jobq_internal.job j ON j.id = p.job_id
+	-- A signal that races with the job finishing can leave orphaned rows behind temporarily.
+	WHERE (j.id IS NULL AND p.kind NOT IN ('i', 'm', 'w'))
+		OR p.kind NOT IN ('p', 's', 'i', 'm', 'w', 'c', 'l')
+		OR (p.kind IN ('c', 'i', 'p')) <> (p.name = '')
+		OR (p.kind IN ('c', 'l', 'p') AND p.value IS NULL)
+		OR (p.kind = 'c' AND jsonb_typeof(p.value) <> 'number')
+		OR (p.kind = 'l' AND p.name IS DISTINCT FROM lpad(p.value ->> 'last_line', 19, '0'))
+		OR (p.kind <> 'w' AND num_nonnulls(p.until, p.outcome, p.names) > 0)
+		OR (p.kind = 'w'
+			AND (num_nulls(p.started, p.until, p.names) > 0 OR p.outcome NOT IN ('s', 't')))
+		OR (p.kind = 'm') <> (p.signal IS NOT NULL AND p.name ~ '^[0-9]{12}$')
+		OR (p.kind NOT IN ('i', 'm') AND p.wait IS NOT NULL)
+	UNION ALL
+	-- A wait that was resolved by a signal must have consumed exactly one signal. Other waits must
+	-- not have consumed any.
+	SELECT 'step',
+		format('The wait step "%s" in job %s consumed %s signals, but should have consumed %s.',
+		coalesce(p.wait, p.name), p.job_id, count(p.wait), count(p.outcome))
+	FROM jobq_internal.step p
+		JOIN jobq_internal.job j ON j.id = p.job_id
+	WHERE p.kind = 'w' AND p.outcome = 's' OR p.kind = 'm' AND p.wait IS NOT NULL
+	GROUP BY p.job_id, coalesce(p.wait, p.name)
+	HAVING count(p.outcome) <> count(p.wait)
+	UNION ALL
+	-- Unless it is in await(), a suspended job must be waiting for a signal that hasn't arrived.
+	SELECT 'suspended', format('Job %s is suspended, but is not waiting for a signal.', u.job_id)
+	FROM (
+		SELECT d.job_id, d.visible_at AS until FROM jobq_internal.delayed d
+		WHERE d.suspended AND d.visible_at < 'infinity'
+		UNION ALL
+		SELECT n.job_id, n.not_before FROM jobq_internal.group_backlog n WHERE n.suspended) u
+	WHERE u.until = 'infinity' OR NOT EXISTS (
+		SELECT FROM jobq_internal.step i
+			JOIN jobq_internal.step w ON w.job_id = i.job_id AND w.kind = 'w' AND w.name = i.wait
+		WHERE i.job_id = u.job_id AND i.kind = 'i' AND w.outcome IS NULL AND NOT EXISTS (
+			SELECT FROM jobq_internal.step m
+			WHERE m.job_id = w.job_id AND m.kind = 'm' AND m.wait IS NULL
+				AND m.signal = ANY (w.names) AND m.at <= w.until))
+	UNION ALL
+	SELECT 'missing_queue',
+		format('Queue %s does not exist, but is referenced by %s.', u.queue_id,
+		concat_ws(' ', u.kind, u.id))
+	FROM (
+		SELECT 'job' AS kind, j.id, j.queue_id FROM jobq_internal.job j
+		UNION ALL
+		SELECT 'the ' || s.kind || ' row for job', s.job_id, s.queue_id
+		FROM job_state s WHERE s.kind <> 'group_backlog'
+		UNION ALL
+		SELECT 'group', g.id, g.queue_id FROM jobq_internal.job_group g
+		UNION ALL
+		SELECT DISTINCT 'a group_setting row', NULL::bigint, s.queue_id
+		FROM jobq_internal.group_setting s
+		UNION ALL
+		SELECT DISTINCT 'a group_rate row', NULL::bigint, r.queue_id
+		FROM jobq_internal.group_rate r
+		UNION ALL
+		SELECT DISTINCT 'a cool_down row', NULL::bigint, w.queue_id FROM jobq_internal.cool_down w
+		UNION ALL
+		SELECT 'the unique key reservation for job', w.job_id, w.queue_id
+		FROM jobq_internal.unique_window w
+		UNION ALL
+		SELECT DISTINCT 'a queue_acl row', NULL::bigint, a.queue_id
+		FROM jobq_internal.queue_acl a
+		UNION ALL
+		SELECT 'a pause row', NULL::bigint, p.queue_id FROM jobq_internal.pause p
+		UNION ALL
+		SELECT 'the dead_letter_queue setting of queue', q.id, q.dead_letter_queue
+		FROM jobq_internal.queue q WHERE q.dead_letter_queue IS NOT NULL) u
+		LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
+	WHERE q.id IS NULL
+	UNION ALL
+	-- A leftover pause row could make the next pause show the wrong role and reason.
+	SELECT 'pause',
+		format('%s %s is not paused, but has a leftover pause record (paused by %s at %s).',
+		coalesce('Group "' || nullif(p.group_key, '') || '" in queue', 'Queue'), q.id,
+		p.paused_by, p.since)
+	FROM jobq_internal.pause p
+		JOIN jobq_internal.queue q ON q.id = p.queue_id
+	WHERE CASE WHEN p.group_key = '' THEN NOT q.paused
+		ELSE NOT EXISTS (SELECT FROM jobq_internal.group_setting s
+			WHERE s.queue_id = p.queue_id AND s.group_key = p.group_key AND s.paused) END
+	UNION ALL
+	-- A job must be pending if and only if it is waiting for a dependency or for an outdated job
+	-- with its unique key. Skip tickets locked by another transaction, which the scheduler will
+	-- recheck later.
+	SELECT 'pending_without_dependency',
+		format('Job %s is pending, but has no dependency.', s.job_id)
+	FROM waiter s
+		LEFT JOIN awaited a ON a.job_id = s.job_id
+	WHERE a.job_id IS NULL
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = s.job_id AND u.dependent)
+		AND NOT EXISTS (SELECT FROM behind_outgoing b WHERE b.job_id = s.job_id)
+		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d WHERE d.job_id = s.job_id
+			AND d.xmax <> '0')
+	UNION ALL
+	SELECT 'dependency_not_pending', format('Job %s is waiting for job %s, but is not pending.',
+		a.job_id, a.on_job)
+	FROM awaited a
+		JOIN jobq_internal.job j ON j.id = a.job_id
+		LEFT JOIN waiter s ON s.job_id = a.job_id
+	WHERE s.job_id IS NULL
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
+	UNION ALL
+	SELECT 'dependency_without_job',
+		format('Job %s no longer exists, but its dependency on job %s remains.',
+		d.job_id, d.on_job)
+	FROM jobq_internal.dependency d
+		LEFT JOIN jobq_internal.job j ON j.id = d.job_id
+	WHERE j.id IS NULL
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
+	UNION ALL
+	-- dependency.ended must be consistent with the job's after_dead policy.
+	SELECT 'dependency_ended',
+		format('Job %s depends on job %s, but the dependency has an invalid outcome code "%s" '
+			'(after_dead = %s).',
+		d.job_id, d.on_job, d.ended, coalesce(j.after_dead::text, 'NULL'))
+	FROM jobq_internal.dependency d
+		JOIN jobq_internal.job j ON j.id = d.job_id
+	WHERE d.ended IS NOT NULL AND (d.on_job = d.job_id
+		OR CASE WHEN d.ended IN ('d', 'x', 'e', 'r') THEN coalesce(j.after_dead, 'w') = 'w'
+			WHEN d.ended IN ('D', 'X', 'E', 'R') THEN j.after_dead IS DISTINCT FROM 'w'
+			ELSE true END)
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
+	UNION ALL
+	-- A job must not be left waiting for a dependency that has already finished, since nothing
+	-- would ever wake it.
+	SELECT 'dependency_unresolved', format('Job %s is still waiting for job %s, which %s.',
+		a.job_id, a.on_job, coalesce(e.state, 'does not exist'))
+	FROM awaited a
+		LEFT JOIN jobq_internal.job j ON j.id = a.on_job
+		LEFT JOIN (
+			SELECT h.id, 'has completed' AS state FROM jobq_internal.history h
+			WHERE h.state = 'c') e
+			ON e.id = a.on_job
+	WHERE j.id IS NULL AND (a.ended IS NULL OR e.id IS NOT NULL)
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.on_job AND NOT u.dependent)
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
+	UNION ALL
+	-- Every dependency needs a member row, which keeps its outcome from being deleted too early.
+	SELECT 'member',
+		format('Job %s depends on job %s, but the matching jobq_internal.member row is missing.',
+		d.job_id, d.on_job)
+	FROM jobq_internal.dependency d
+		JOIN jobq_internal.job j ON j.id = d.job_id
+		LEFT JOIN jobq_internal.member m ON m.batch = d.job_id AND m.job_id = d.on_job
+	WHERE m.batch IS NULL AND d.on_job <> d.job_id
+	UNION ALL
+	-- Completion is final, so a live job cannot have a "completed" outcome.
+	SELECT 'outcome',
+		CASE WHEN o.state = 'c'
+			THEN format('Job %s has not finished, but its outcome is recorded as completed.',
+				o.job_id)
+		ELSE format('Job %s has an unrecognized outcome code "%s".', o.job_id, o.state) END
+	FROM jobq_internal.outcome o
+		LEFT JOIN jobq_internal.job j ON j.id = o.job_id
+	WHERE o.state NOT IN ('c', 'x', 'e', 'd', 'r') OR o.state = 'c' AND j.id IS NOT NULL
+	UNION ALL
+	SELECT 'after_dead',
+		CASE WHEN j.after_dead IS NULL
+			THEN format('Job %s is waiting for other jobs, but has no after_dead policy.', j.id)
+		ELSE format('Job %s has an unrecognized after_dead policy "%s".', j.id, j.after_dead) END
+	FROM jobq_internal.job j
+		LEFT JOIN waiter s ON s.job_id = j.id
+	WHERE j.after_dead NOT IN ('w', 'c', 'r') OR s.job_id IS NOT NULL AND j.after_dead IS NULL
+		AND (j.unique_key IS NULL OR EXISTS (SELECT FROM awaited a WHERE a.job_id = j.id))
+	UNION ALL
+	SELECT 'unique_key', format('Unique key "%s" in queue %s is held by %s jobs.',
+		h.unique_key, h.queue_id, count(*))
+	FROM (SELECT j.queue_id, j.unique_key FROM jobq_internal.job j WHERE j.outdated IS NOT TRUE
+		UNION ALL
+		SELECT d.queue_id, d.unique_key FROM jobq_internal.dead_letter d WHERE NOT d.outdated) h
+	WHERE h.unique_key IS NOT NULL
+	GROUP BY h.queue_id, h.unique_key
+	HAVING count(*) > 1
+	UNION ALL
+	SELECT 'unique_key',
+		format('Job %s should be pending until job %s, which has the same '
+		'unique key, stops running.',
+		b.job_id, b.leaving)
+	FROM behind_outgoing b
+	WHERE NOT EXISTS (SELECT FROM waiter s WHERE s.job_id = b.job_id)
+	UNION ALL
+	SELECT 'outdated',
+		format('Job %s is marked as outdated, but %s.', j.id,
+		CASE WHEN j.unique_key IS NULL THEN 'has no unique key' ELSE 'is not active' END)
+	FROM job_state s
+		JOIN jobq_internal.job j ON j.id = s.job_id
+	WHERE j.outdated AND (s.kind <> 'lease' OR j.unique_key IS NULL)
+	UNION ALL
+	SELECT 'outdated',
+		format('Dead job %s is marked as outdated, but is still blocking its group.', d.id)
+	FROM jobq_internal.blocked_group b
+		JOIN jobq_internal.dead_letter d ON d.id = b.dead_job
+	WHERE d.outdated
+	UNION ALL
+	SELECT 'unique_window',
+		format('Unique key "%s" in queue %s is reserved for both job %s and job %s.',
+		w.unique_key, w.queue_id, w.job_id, v.job_id)
+	FROM jobq_internal.unique_window w
+		JOIN jobq_internal.unique_window v ON v.queue_id = w.queue_id
+			AND v.unique_key = w.unique_key
+	WHERE w.job_id < v.job_id AND w.since < v.until AND v.since < w.until
+	UNION ALL
+	SELECT 'dead_letter_loop',
+		format('Queue %s is part of a cycle of dead-letter queues.', c.start)
+	FROM dead_letter_chain c
+	WHERE c.id = c.start
+	UNION ALL
+	-- No stored ID may be ahead of the sequence, or it could be allocated a second time.
+	SELECT 'id_sequence',
+		format('Table %s contains ID %s, which is beyond the last allocated block (%s) of '
+			'job_block_seq.',
+		m.kind, m.highest, b.block)
+	FROM (
+		SELECT 'job' AS kind, (SELECT max(j.id) FROM jobq_internal.job j) AS highest
+		UNION ALL
+		SELECT 'ready', (SELECT max(r.seq) FROM jobq_internal.ready r)
+		UNION ALL
+		SELECT 'group', (SELECT max(g.id) FROM jobq_internal.job_group g)
+		UNION ALL
+		SELECT 'group_backlog',
+			(SELECT max(greatest(n.group_seq % (1::bigint << 45), n.version))
+				FROM jobq_internal.group_backlog n)
+		UNION ALL
+		SELECT 'blocked_group', (SELECT max(h.dead_group_seq) FROM jobq_internal.blocked_group h)
+		UNION ALL
+		SELECT 'group_use', (SELECT max(u.version) FROM jobq_internal.group_use u)
+		UNION ALL
+		SELECT 'lease', (SELECT max(l.group_seqs[cardinality(l.group_seqs)] % (1::bigint << 45))
+			FROM jobq_internal.lease l)
+		UNION ALL
+		SELECT 'dependency', (SELECT max(d.on_job) FROM jobq_internal.dependency d)
+		UNION ALL
+		SELECT 'member', (SELECT max(m.job_id) FROM jobq_internal.member m)
+		UNION ALL
+		SELECT 'outcome', (SELECT max(o.job_id) FROM jobq_internal.outcome o)
+		UNION ALL
+		SELECT 'dead_letter', (SELECT max(d.id) FROM jobq_internal.dead_letter d)
+		UNION ALL
+		SELECT 'history', (SELECT max(h.id) FROM jobq_internal.history h)) m
+		CROSS JOIN last_block b
+	WHERE m.highest >> 8 > b.block
+	UNION ALL
+	SELECT 'token_sequence',
+		format('Table %s contains token %s, which is beyond the last allocated token (generation '
+			'%s, block %s).', l.kind, l.token, g.last_value, t.last_value)
+	FROM (
+		SELECT 'lease' AS kind, h.token FROM jobq_internal.lease h
+		UNION ALL
+		SELECT 'job', max(j.left_token) FROM jobq_internal.job j
+		UNION ALL
+		SELECT 'step', p.token FROM jobq_internal.step p) l
+		CROSS JOIN jobq_internal.token_generation g
+		CROSS JOIN jobq_internal.token_block_seq t
+	WHERE l.token >= (g.last_value << 40) + (t.last_value + 1) * 16384
+	UNION ALL
+	SELECT 'counters',
+		format('Queue %s has ready %s, delayed %s, suspended %s, pending %s, active %s, dead %s, '
+		'but its counters are %s, %s, %s, %s, %s, %s.',
+		t.queue_id, t.ready, t.delayed, t.suspended, t.pending, t.active, t.dead,
+		(c.c).ready, (c.c).delayed, (c.c).suspended, (c.c).pending, (c.c).active, (c.c).dead)
+	FROM counts c
+		JOIN true_counts t ON t.queue_id = c.queue_id
+	WHERE (c.c).exact
+		AND ((c.c).ready, (c.c).delayed, (c.c).suspended, (c.c).pending, (c.c).active, (c.c).dead)
+			IS DISTINCT FROM (t.ready, t.delayed, t.suspended, t.pending, t.active, t.dead)
+		-- The aggregate reads every queue's counters before age() fetches the next XID.
+		AND (SELECT age(max(a.next_xid)::xid) FROM counts a) = 0;
+END;
+
+--
+-- Descriptions
+--
+
+COMMENT ON FUNCTION jobq.dequeue_any IS
+'Dequeues up to max_jobs jobs from several queues, so that a worker can serve them all over one
+connection. `queues` holds 1 to 1,000 queue names or patterns, such as `mail*` or `*`. The other
+arguments and the result are the same as for dequeue(), and each queue''s limits and pauses apply.
+
+Queues are tried in array order until there are enough jobs, so a busy queue can starve those after
+it. Shuffle the array before each call to share the worker fairly. If all queues are empty, `wait`
+blocks until any of them has a job.
+
+A pattern matches, in random order, the queues with that prefix on which you have `consume`,
+including queues created while the call waits. It excludes dead-letter queues, queues with
+in-database handlers, and queues matched by a more specific array element. If you are allowed to
+create queues, a queue that does not exist is treated as empty.
+
+Errors: same as dequeue(), for any of the queues, including while the call waits. However, a queue
+that would raise 53400 is skipped if there are others.';
+
+COMMENT ON FUNCTION jobq.release IS
+'Puts a running job back in its queue without using an attempt. Returns `ok`. If the job was
+cancelled or replaced while running, it is not requeued and the result is `cancelled`.
+
+Arguments:
+- delay: Time before the job can run again, 0 to 100 years.
+- reason: Explanation for explain_job() to show while the job waits. It is not recorded anywhere
+  else, and costs an extra row update.
+- no_handler: Pass true if the worker has no handler for this job. This adds a delay of 1 to 2% of
+  the job''s age, between 0.25 and 20 seconds. problems() reports such jobs once they get old.
+- no_transaction: Like no_handler, but for a job whose transaction the worker could not begin. Pass
+  the error as `reason`.
+
+In a FIFO group, the job and the lease''s other unfinished jobs return to their original positions,
+and the whole group waits for `delay`.
+
+Errors: JQ001 if the lease was lost; JQ002 if an earlier job in the same group lease is
+unfinished.';
+
+COMMENT ON FUNCTION jobq._dequeue_any IS
+'Internal: dequeue_any() for the client libraries, with four extra arguments:
+- max_each: Job limit for each element of queues. 0 means none for now, and NULL means up to
+  max_jobs.
+- max_bytes: Stops once payloads, headers and steps total this many bytes as text (at least 1, or
+  NULL for no limit). A small job may be counted as up to max_bytes / max_jobs.
+- group_batch_each: Overrides group_batch for each element of queues, unless NULL.
+- claim_id: A random, nonzero number for _undo_claim() and _interrupt_wait(), or NULL. With an ID,
+  the wait times out before statement_timeout can cancel it.
+
+Returns NULL if there are no jobs, and otherwise a JSON array. Its first element is the time in
+milliseconds from statement start to the first job. Each further element is an array describing a
+job: job_id and token as strings, name, payload, attempt, max_attempts, milliseconds until
+lease_expires_at, milliseconds until deadline_at, queue, group_key, headers, steps, priority,
+enqueued_at in Unix microseconds, the number of attempts that count toward the limit and the backoff
+(including this one), and the sum of these flags:
+- 1: A crash would use up an attempt.
+- 2: The job is a child job, so its parent will read its result.
+- 4: The job has waits that _finished_waits() would return.
+
+A newline precedes each job, and a tab follows each comma between its fields. Neither character
+appears anywhere else.';
+
+COMMENT ON FUNCTION jobq.metrics IS
+'Returns all metrics for this database in Prometheus text format. Its cost depends on the number
+of queues, not jobs. Members of pg_monitor can call it.';
+
+COMMENT ON FUNCTION jobq.metric_values IS
+'Returns the same metrics as metrics(), one row per value. `queue` is NULL for database-wide
+metrics. For histogram buckets, `le` is the upper bound in seconds, or `Infinity` for the last
+bucket. Otherwise `le` is NULL. `kind` and `severity` are set only for jobq_open_problems.
+
+Any role can call it and sees the queues on which it has a privilege. Database-wide rows require
+permission to call metrics().';
+
+COMMENT ON TABLE jobq_internal.outbox_sender IS
+'Subscriptions created by receive_outbox(), each with the role that enqueues its jobs.
+timeline is the WAL timeline on which jobs were received. If the server is now on another one, a
+failover or restore may have lost some. That is unlikely if they were received synchronously.';
+
+COMMENT ON TABLE jobq.outbox IS
+'Records jobs received from other databases. Rows without an error are deleted after 30 days.
+
+Columns:
+- source, id, enqueued_at: The sending database, the negative ID that enqueue() returned there, and
+  the enqueue time. All three are needed to identify a job, because a database restored from a
+  backup reuses IDs.
+- job_id: The job''s ID in this database.
+- sender: The subscription that delivered the job.
+- error: Why the job was rejected, if it was, with any hint on a second line. Its payload is kept
+  for retry_outbox().
+
+If a job reserved its key with unique_for, the row also retains its unique_key and unique_for
+options.';
+
+COMMENT ON FUNCTION jobq_internal.prepare_for_failover IS
+'Internal: ensures that a failover either keeps a received job, or is reported by problems().';
+
+COMMENT ON FUNCTION jobq_internal.outboxes IS
+'Internal: lists outbox subscriptions. started is when the apply process started, and busy_since is
+when it began its current transaction. needs_resend means that a failover may have lost jobs, and
+synchronous that they were received with a synchronous standby.';
+
+COMMENT ON TABLE jobq_internal.job IS
+'Unfinished jobs. A row is inserted by enqueue() and deleted when the job finishes. In the flags and
+counters below, NULL means false or 0.
+- outdated: The job is active and has a unique key, but must not start again.
+- cancel_requested: The active job was cancelled, and its lease does not record that.
+- awaited: The job has called await().
+- left_token: The job is no longer active in any lease with this token or a lower one.
+- after_dead: Action when a dependency finishes without completing: w wait, c cancel, r run. NULL if
+  the job never waited for others.
+- run_at: Earliest start, for a pending job or one with `returned` set.
+- enqueued_by: Role that enqueued the job, unless it manages the queue.
+- group_lease: Duration of a group lease that starts with this job.
+- batch: Batch that the job belongs to.
+- returned: Worker that released the job and its reason, if given. Stale if the time on the job''s
+  ticket differs from run_at.
+- no_handler, no_transaction: That worker had no handler for the job, or could not begin its
+  transaction.
+- crashes: Consecutive crashes.
+- free_attempts: Attempts that crashed or preceded the latest new step.
+- cost: Rate limit cost per attempt. NULL means 1.
+- max_attempts, timeout: NULL means the queue''s setting.
+- dependent: Enqueued with `after` or by open_batch().
+- was_dead: The job was previously marked dead.
+- unstarted: The job left its last lease without having started, as far as we can tell.';
+
+DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;
