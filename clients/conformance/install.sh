@@ -2,9 +2,11 @@
 # Prepares a library for testing without writing to the checkout. Installs the pinned dependencies
 # into the user's cache if necessary, and then creates the following in DIRECTORY:
 #
-#	install.sh node DIRECTORY      a built copy of the library and node_modules, and `adapter`
-#	install.sh python DIRECTORY    a `python` wrapper that can import the library, and `adapter`
-#	install.sh go DIRECTORY        `adapter`
+#	install.sh node DIRECTORY      a built copy of the library and node_modules
+#	install.sh python DIRECTORY    a `python` wrapper that can import the library
+#	install.sh go DIRECTORY        nothing but the following
+#
+# Each also gets the conformance programs `adapter` and `values`.
 set -eu
 root=$(CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=scripts/lib/packages.sh
@@ -44,6 +46,7 @@ case $library in
 		install_once "$cache/build-$sources" "$sources" build_node "$cache/build-$sources"
 		cp -r "$cache/build-$sources/dist" .
 		program adapter node "$directory/test/adapter.js"
+		program values node "$directory/test/values.js"
 		;;
 	python)
 		install_venv "$cache" tests/requirements.txt
@@ -54,9 +57,11 @@ case $library in
 		program python env -u PYTHONDONTWRITEBYTECODE PYTHONPYCACHEPREFIX="$cache/compiled" \
 			PYTHONPATH="$directory/site" MYPY_CACHE_DIR="$cache/mypy" "$cache/bin/python"
 		program adapter "$directory/python" "$PWD/tests/adapter.py"
+		program values "$directory/python" "$PWD/tests/values.py"
 		;;
 	go)
 		cd test
 		go build -o "$directory/adapter" ./adapter
+		program values go run -C "$PWD" ./values
 		;;
 esac

@@ -3,7 +3,7 @@
 # conformance scenarios. The last line of output is `N passed, N failed`.
 #
 #	libraries.sh                  everything
-#	libraries.sh go scenarios     selected parts: node, python, go, scenarios
+#	libraries.sh go scenarios     selected parts: node, python, go, scenarios, values
 #	libraries.sh --chaos          only the scenarios, including slow and mixed-language runs,
 #	                              followed by repeats.py
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
@@ -87,6 +87,11 @@ part_scenarios()
 	runner run.py node python go threads
 }
 
+part_values()
+{
+	runner values.py node python go
+}
+
 part_chaos()
 {
 	local status=0
@@ -126,7 +131,7 @@ part_soak()
 
 parts=("${@#--}")
 [ "$*" != '--programs --soak' ] || parts=(soak)
-[ $# -gt 0 ] || parts=(scenarios node python go)
+[ $# -gt 0 ] || parts=(scenarios values node python go)
 start_server
 export JOBQ_BUILT # let the scenarios' servers reuse this build
 for part in "${parts[@]}"; do

@@ -30,6 +30,7 @@
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_spawn);
+PG_FUNCTION_INFO_V1(jobq_spawn_with_status);
 
 /* enqueue() arguments that a child cannot use, since it always joins its parent's batch. */
 #define CHILD_DISALLOWED_ARGS (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_AFTER_DEAD) | ARG_BIT(ARG_BATCH))
@@ -202,16 +203,11 @@ reuse_children(QueueInfo *queue, const LeaseItem *item, text *step, Jsonb **ids)
 }
 
 /*
- * spawn(job_id, token, step, jobs): enqueue a child for each element of a JSON array, save their
- * IDs as a step, and return the IDs. If the step already exists, just return the saved IDs. Takes
- * the same locks as step().
- *
- * Errors: same as step() and enqueue(), plus 22023 for an invalid element; 42710 if the step was
- * not created by spawn(), or if a unique key is held by an unrelated job; 55P03 if a unique key is
- * locked.
+ * Common code for spawn() and _spawn(). Returns the children's IDs. If unless_cancelled is true and
+ * cancellation of the parent has been requested, enqueues nothing and returns NULL.
  */
-Datum
-jobq_spawn(PG_FUNCTION_ARGS)
+static ArrayType *
+spawn_children(FunctionCallInfo fcinfo, bool unless_cancelled)
 {
 	DbSlot *db = check_call_allowed("spawn", CALL_USES_TOKEN);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = get_token_arg(fcinfo, 1)};
@@ -223,6 +219,7 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	Lease *lease;
 	Jsonb *jobs;
 	Jsonb *ids = NULL;
+	bool skip;
 
 	arg_not_null(fcinfo, 2, "step");
 	arg_not_null(fcinfo, 3, "jobs");
@@ -234,11 +231,12 @@ jobq_spawn(PG_FUNCTION_ARGS)
 								"different step names.")));
 	xact_call_begin(db);
 	require_lease(&list, &item);
+	skip = unless_cancelled && item.status == ITEM_CANCEL_REQUESTED;
 	lease = &item.entry->lease;
 	queue = queue_by_id(lease->queue_id);
 	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY_UPDATE))
 		report_lease_lost(item.job_id);
-	if (!store_step_find(item.job_id, step, &ids) && !reuse_children(queue, &item, step, &ids))
+	if (!skip && !store_step_find(item.job_id, step, &ids) && !reuse_children(queue, &item, step, &ids))
 	{
 		spawn.parent.batch_queue_id = queue->id;
 		spawn.queue_name = CStringGetTextDatum(queue->name);
@@ -249,5 +247,31 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	}
 	lease_list_close(&list);
 	xact_call_end(false);
-	PG_RETURN_ARRAYTYPE_P(step_result_to_id_array(ids, item.job_id, step));
+	return skip ? NULL : step_result_to_id_array(ids, item.job_id, step);
+}
+
+/*
+ * spawn(job_id, token, step, jobs): enqueue a child for each element of a JSON array, save their
+ * IDs as a step, and return the IDs. If the step already exists, just return the saved IDs. Takes
+ * the same locks as step().
+ *
+ * Errors: same as step() and enqueue(), plus 22023 for an invalid element; 42710 if the step was
+ * not created by spawn(), or if a unique key is held by an unrelated job; 55P03 if a unique key is
+ * locked.
+ */
+Datum
+jobq_spawn(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_ARRAYTYPE_P(spawn_children(fcinfo, false));
+}
+
+/*
+ * _spawn(job_id, token, step, jobs): like spawn(), but return 'ok'. If the parent has been
+ * cancelled, return 'cancel' instead of enqueueing children that could start before it stops.
+ */
+Datum
+jobq_spawn_with_status(PG_FUNCTION_ARGS)
+{
+	return CStringGetTextDatum(
+		lease_item_status_name(spawn_children(fcinfo, true) ? ITEM_OK : ITEM_CANCEL_REQUESTED));
 }

@@ -607,3 +607,13 @@ queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *argname)
 	if (json)
 		json_enforce_limits(json, queue->max_payload_bytes, argname, queue->name);
 }
+
+/*
+ * Return true if a job's result is within the queue's limits. There is always room for
+ * {"jobq_dropped": ""}, which a library stores in place of a result that doesn't fit.
+ */
+bool
+queue_accepts_result(const QueueInfo *queue, const Jsonb *result)
+{
+	return json_check_limits(result, Max(queue->max_payload_bytes, 24)) == JSON_WITHIN_LIMITS;
+}

@@ -214,5 +214,6 @@ extern bool queue_exists_dirty(int32 id);
 extern int queue_parse_backoff(const char *name);
 extern int queue_parse_on_crash(const char *name);
 extern void queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *argname);
+extern bool queue_accepts_result(const QueueInfo *queue, const Jsonb *result);
 
 #endif

@@ -128,6 +128,8 @@ INSERT INTO expected
 			$$SELECT count(*) FROM jobq.complete_and_dequeue({active}, {token}, 'garden')$$),
 		('progress', 'c', $$SELECT jobq.progress({active}, {token}, '1')$$),
 		('step', 'c', $$SELECT jobq.step({active}, {token}, 's')$$),
+		('_step', 'c', $$SELECT jobq._step({active}, {token}, 's', NULL, false)$$),
+		('_spawn', 'c', $$SELECT jobq._spawn({active}, {token}, 'children', '[]')$$),
 		('spawn', 'c', $$SELECT jobq.spawn({active}, {token}, 'children', '[]')$$),
 		('await', 'c', $$SELECT count(*) FROM jobq.await({active}, {token}, '{}')$$),
 		('suspend', 'c', $$SELECT status FROM jobq.suspend({active}, {token}, 's')$$),

@@ -322,6 +322,8 @@ def progress(d):
 @call("steps", 5)
 def step(d):
     a = d.lease() | {"name": d.pick("one", "two"), "result": d.pick(1, 2)}
+    if d.maybe("variants", 40, True):
+        return "_step", a | {"replace": d.pick(False, True)}
     return "step", a | given(on_conflict=d.maybe(None, 50, "replace", "replace", "error"))
 
 
@@ -339,6 +341,9 @@ def spawn(d):
     for child in children:
         if key := d.maybe(None, 60, d.key()):
             child |= given(unique_key=key, on_conflict=d.maybe(None, 10, "skip", "replace"))
+    # _spawn() returns no IDs, so a walk could not name new children.
+    if d.maybe("variants", 60, True) and d.model.jobs[a["job_id"]].told_to_stop:
+        return "_spawn", a | {"jobs": children}
     return "spawn", a | {"jobs": children}
 
 

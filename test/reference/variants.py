@@ -30,6 +30,16 @@ class ModelWithVariants(Model):
         for row in rows:
             self.leases[row["token"]].claim_id = claim_id
 
+    def _step(self, job_id, token, name, result, replace):
+        self.step(job_id, token, name, result, "replace" if replace else "keep")
+        return "cancel" if self.jobs[job_id].told_to_stop else "ok"  # rule 19
+
+    def _spawn(self, job_id, token, step, jobs):
+        if self.held(job_id, token)[0].told_to_stop:
+            return "cancel"  # rule 19
+        self.spawn(job_id, token, step, jobs)
+        return "ok"
+
     def complete_and_dequeue(self, rows, job_id, token, result, **options):
         self.complete(job_id, token, result)
         self.dequeue(rows, **options)

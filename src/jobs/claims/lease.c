@@ -199,7 +199,7 @@ lease_result_too_large(const Lease *lease, const LeaseItem *item)
 {
 	QueueInfo *queue = item->result ? queue_by_id(lease->queue_id) : NULL;
 
-	return queue && json_check_limits(item->result, queue->max_payload_bytes) != JSON_WITHIN_LIMITS;
+	return queue && !queue_accepts_result(queue, item->result);
 }
 
 /*

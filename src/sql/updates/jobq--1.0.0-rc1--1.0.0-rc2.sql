@@ -113,6 +113,14 @@ $do$;
 -- Functions and views
 --
 
+CREATE FUNCTION jobq._step(job_id bigint, token bigint, name text, result jsonb, replace boolean)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_step_with_status';
+CREATE FUNCTION jobq._spawn(job_id bigint, token bigint, step text, jobs jsonb)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_spawn_with_status';
+CALL jobq_internal.restrict_to_owner('jobq._step');
+CALL jobq_internal.restrict_to_owner('jobq._spawn');
+GRANT EXECUTE ON FUNCTION jobq._step, jobq._spawn TO PUBLIC;
+
 CALL jobq_internal.extend_signature('jobq.release', $$
 	(job_id bigint, token bigint, delay interval DEFAULT '0',
 	reason text DEFAULT NULL, no_handler boolean DEFAULT false,
@@ -1304,9 +1312,18 @@ enqueued_at in Unix microseconds, the number of attempts that count toward the l
 - 1: A crash would use up an attempt.
 - 2: The job is a child job, so its parent will read its result.
 - 4: The job has waits that _finished_waits() would return.
+- 8: The job is a member of a batch, other than a child job.
 
 A newline precedes each job, and a tab follows each comma between its fields. Neither character
 appears anywhere else.';
+
+COMMENT ON FUNCTION jobq._step IS
+'Internal: step() for the client libraries. Returns `cancel` if the job has been cancelled, as
+extend() does, and otherwise `ok`. The result is saved either way.';
+
+COMMENT ON FUNCTION jobq._spawn IS
+'Internal: spawn() for the client libraries. Returns `ok`, or returns `cancel` without enqueueing
+anything if the job has been cancelled.';
 
 COMMENT ON FUNCTION jobq.metrics IS
 'Returns all metrics for this database in Prometheus text format. Its cost depends on the number
