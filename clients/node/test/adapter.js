@@ -343,13 +343,30 @@ const summarized = {
 	listSchedules: (db, queue) => collect(jobq.listSchedules(db, { queue })),
 };
 
+function readResult(info) {
+	try {
+		return info.result;
+	} catch (error) {
+		if (error instanceof jobq.ResultDropped) return null;
+		throw error;
+	}
+}
+
 async function useClient(db, { call, job, jobs, queue, key, options, timeout }) {
 	const last = timeout ? { timeout } : options && camel(options);
 	const args = [job, jobs, queue, key, last].filter((arg) => arg !== undefined);
 	const [name] = Object.keys(camel({ [call]: true }));
 	const value = await (summarized[name] ?? jobq[name])(db, ...args);
 	if (!value?.state) return value;
-	return { ...value, payload: null, last_error: value.lastError, error_kind: value.errorKind };
+	const { lastError: last_error, errorKind: error_kind, resultDropped: result_dropped } = value;
+	return {
+		...value,
+		payload: null,
+		result: readResult(value),
+		last_error,
+		error_kind,
+		result_dropped,
+	};
 }
 
 async function runInTransaction(tx, { queue, jobs, ahead }) {

@@ -59,3 +59,31 @@ for (const [call, message] of [
 	test(`rejects ${String(call).slice('() => '.length)}`, () =>
 		assert.rejects(async () => call(), { name: 'TypeError', message }));
 }
+
+// Calls each function with too many arguments.
+async function checkExtraArguments(owner, names) {
+	for (const name of names) {
+		const call = async () => (await owner[name](1, 2, 3, 4, 5, 6))?.next();
+		await assert.rejects(call, { name: 'TypeError', message: / takes / }, name);
+	}
+}
+
+function methodsOf(object) {
+	const members = Object.getOwnPropertyDescriptors(Object.getPrototypeOf(object));
+	return Object.keys(members).filter((name) => name !== 'constructor' && members[name].value);
+}
+
+test('every public function and method refuses extra arguments', async () => {
+	const isFunction = (name) => /^[a-z]/.test(name) && typeof jobq[name] === 'function';
+	await checkExtraArguments(jobq, Object.keys(jobq).filter(isFunction));
+	for (const object of [send, newWorker()]) await checkExtraArguments(object, methodsOf(object));
+	await inHandler(async (job) => {
+		await checkExtraArguments(job, methodsOf(job));
+		const child = jobq.defineJob('child', { queue: 'email' });
+		newWorker().handle(child, handler);
+		await checkExtraArguments(await job.start('child', child, {}), ['result']);
+	});
+	assert.throws(() => new jobq.Discard('declined', {}), /takes at most 1 argument,/);
+	assert.throws(() => new jobq.Worker(undefined, { queues: {} }, {}), /takes at most 2/);
+	assert.deepEqual(['1', '2'].map(jobq.shardOf), [0, 0]);
+});

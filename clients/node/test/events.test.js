@@ -21,7 +21,8 @@ test('subscribe() delivers only new events, with all fields populated', async (t
 	assert.ok(position > 0 && at instanceof Date && delay > 80000 && delay <= 90000);
 	assert.deepEqual(rest, {
 		...{ queue: name, event: 'retrying', jobId: id, name: 'mail', attempt: 1, maxAttempts: 2 },
-		...{ groupKey: null, error: 'full', count: null, duration: null, result: null },
+		...{ groupKey: null, error: 'full', count: null, duration: null },
+		...{ result: null, resultDropped: null },
 	});
 });
 

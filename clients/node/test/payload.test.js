@@ -53,7 +53,14 @@ test('a non-JSON payload is rejected unless parse can restore it', async (t) => 
 		await assert.rejects(job.enqueue(db, { a: [value] }), refused);
 		await assert.rejects(parsed.enqueueMany(db, [{ a: [value] }]), refused);
 	}
-	for (const value of [new Date(), 5n, Buffer.from('x'), new (class Mail {})()]) {
+	for (const value of [
+		new Date(),
+		5n,
+		Buffer.from('x'),
+		new (class Mail {
+			to = 'ada';
+		})(),
+	]) {
 		await assert.rejects(job.enqueue(db, { a: [value] }), refused);
 		await parsed.enqueue(db, { a: [value], missing: undefined });
 	}

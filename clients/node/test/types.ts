@@ -93,6 +93,7 @@ export function results(worker: Worker, pool: Pool) {
 		job.step('maybe', async () => item.length || new Snooze(1)),
 	);
 	worker.handle(price, (item) => item.length || new Snooze(1));
+	worker.handleMany(price, chunk, (items) => Promise.allSettled(items.map(async () => 1)));
 	// @ts-expect-error an ordinary error must be thrown
 	worker.handle(price, (item) => item.length || new Error());
 	// @ts-expect-error a handler cannot widen the result
@@ -162,8 +163,13 @@ interface Tree {
 export async function storedResults(job: Job, tree: Tree, pair: [Date, 'a']) {
 	// @ts-expect-error a stored Date is a string
 	(await job.step('date', () => new Date())).getTime();
-	// @ts-expect-error a stored Map is an empty object
+	// @ts-expect-error a Map cannot be stored
 	(await job.step('map', async () => new Map())).get('key');
+	typeOf(await job.step('set', () => ({ seen: new Set([1]) }))).is<{ seen: never }>(true);
+	typeOf(await job.step('error', () => [new TypeError()])).is<never[]>(true);
+	const note = { name: 'a', message: 'b', at: new Date() };
+	typeOf((await job.step('note', () => note)).at).is<string>(true);
+	typeOf((await job.step('buffer', () => Buffer.from('a'))).data).is<number[]>(true);
 	typeOf(await job.step('nothing', async () => {})).is<null>(true);
 	typeOf(await job.step('pair', () => pair)).is<[string, 'a']>(true);
 	typeOf(await job.step('nested', () => [1].map(async (n) => n))).is<number[]>(true);

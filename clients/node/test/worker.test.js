@@ -194,8 +194,8 @@ test('an unstorable result does not affect other results in the same batch', asy
 		[ids],
 	);
 	assert.deepEqual(
-		rows.map((row) => row.result),
-		payloads.map((n) => (n in bad ? null : n)),
+		rows.map(({ result }) => (typeof result.jobq_dropped === 'string' ? 'dropped' : result)),
+		payloads.map((n) => (n in bad ? 'dropped' : n)),
 	);
 	assert.equal(log.filter((line) => /result could not be stored/.test(line)).length, 4);
 	await verify();

@@ -1,4 +1,5 @@
 import { checkConnection, queryRows, type Connection } from '../db/database';
+import { checkArgumentCount } from '../db/values';
 
 /**
  * Allows jobs to run in a restored or cloned database. No jobs run there until you call this.
@@ -12,6 +13,7 @@ import { checkConnection, queryRows, type Connection } from '../db/database';
  * @param db - A connection to the copy.
  */
 export async function adopt(db: Connection): Promise<void> {
+	checkArgumentCount('adopt', arguments.length, 1);
 	checkConnection(db);
 	await queryRows(db, 'SELECT jobq.adopt()::text', []);
 }

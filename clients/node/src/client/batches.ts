@@ -3,7 +3,8 @@
 import { checkConnection, queryRows, queryValue, type Connection } from '../db/database';
 import { parse } from '../db/json';
 import type { Unchecked } from '../db/types';
-import { toDate, integerParam } from '../db/values';
+import { checkArgumentCount, toDate, integerParam } from '../db/values';
+import { guardResult } from '../job/dropped-result';
 
 /** A batch's member counts, as returned by {@link getBatch}. */
 export interface BatchInfo {
@@ -32,15 +33,20 @@ export interface BatchMember {
 	name: string | null;
 	/** The job's outcome so far. */
 	state: MemberState;
-	/** The handler's return value, if the job has completed. */
+	/**
+	 * The handler's return value, if the job has completed. Reading it throws `ResultDropped` if it
+	 * could not be stored.
+	 */
 	result: Unchecked;
+	/** Why the result could not be stored, or `null` if it was not dropped. */
+	resultDropped: string | null;
 	/** The error message, if the job is dead. */
 	error: string | null;
 	/** When the job finished, if it has. */
 	finishedAt: Date | null;
 }
 
-type MemberRow = Omit<BatchMember, 'finishedAt'> & { finishedAt: string | null };
+type MemberRow = Omit<BatchMember, 'finishedAt' | 'resultDropped'> & { finishedAt: string | null };
 
 const PAGE_SIZE = 1000;
 
@@ -64,6 +70,7 @@ const batchIdParam = (batch: string) => integerParam(batch, 'the batch ID');
  * @returns `true`, or `false` if the batch was already closed.
  */
 export async function closeBatch(db: Connection, batch: string): Promise<boolean> {
+	checkArgumentCount('closeBatch', arguments.length, 2);
 	checkConnection(db);
 	const sql = 'SELECT jobq.close_batch($1::text::bigint)::text AS value';
 	return (await queryValue(db, sql, [batchIdParam(batch)])) === 'true';
@@ -77,6 +84,7 @@ export async function closeBatch(db: Connection, batch: string): Promise<boolean
  * @returns The counts, or `null` if that job does not exist or your role cannot read it.
  */
 export async function getBatch(db: Connection, batch: string): Promise<BatchInfo | null> {
+	checkArgumentCount('getBatch', arguments.length, 2);
 	checkConnection(db);
 	const text = await queryValue(db, BATCH_COUNTS_SQL, [batchIdParam(batch)]);
 	return text === null ? null : parse<BatchInfo>(text);
@@ -95,6 +103,7 @@ export async function* listBatchMembers(
 	db: Connection,
 	batch: string,
 ): AsyncGenerator<BatchMember, void> {
+	checkArgumentCount('listBatchMembers', arguments.length, 2);
 	checkConnection(db);
 	let after = '0';
 	for (;;) {
@@ -102,7 +111,7 @@ export async function* listBatchMembers(
 		for (const { value } of rows) {
 			const member = parse<MemberRow>(value);
 			after = member.id;
-			yield { ...member, finishedAt: toDate(member.finishedAt) };
+			yield guardResult(member.id, { ...member, finishedAt: toDate(member.finishedAt) });
 		}
 		if (rows.length < PAGE_SIZE) return;
 	}

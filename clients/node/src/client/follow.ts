@@ -5,7 +5,7 @@ import { checkConnection, type Connection, type SqlValue } from '../db/database'
 import { parse } from '../db/json';
 import { pollShared } from '../db/shared-query';
 import type { Unchecked } from '../db/types';
-import { checkSignal, jobIdParam } from '../db/values';
+import { checkArgumentCount, checkSignal, jobIdParam } from '../db/values';
 
 /** A line in the job log, as delivered by `follow`. */
 export interface LogLine {
@@ -67,6 +67,7 @@ export async function* follow(
 	id: string,
 	options: { startAfter?: number | string; signal?: AbortSignal } = {},
 ): AsyncGenerator<LogLine, void> {
+	checkArgumentCount('follow', arguments.length, 3);
 	checkConnection(db);
 	checkOptions(options, ['startAfter', 'signal']);
 	const { startAfter = 0, signal } = options;

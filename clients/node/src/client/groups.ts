@@ -2,7 +2,7 @@
 
 import { checkConnection, queryRows, type Connection } from '../db/database';
 import { defineOptions, appendNamedArguments } from '../db/sql-arguments';
-import { textParam } from '../db/values';
+import { checkArgumentCount, textParam } from '../db/values';
 import { IF_QUEUE_EXISTS, queryCreatingQueue } from './queues';
 
 const UNBLOCK_OPTIONS = defineOptions({ text: ['head'] });
@@ -23,6 +23,7 @@ const groupParams = (queue: string, key: string) => [
  * @param key - The group key.
  */
 export async function pauseGroup(db: Connection, queue: string, key: string): Promise<void> {
+	checkArgumentCount('pauseGroup', arguments.length, 3);
 	checkConnection(db);
 	await queryCreatingQueue(
 		db,
@@ -41,6 +42,7 @@ export async function pauseGroup(db: Connection, queue: string, key: string): Pr
  * @param key - The group key.
  */
 export async function resumeGroup(db: Connection, queue: string, key: string): Promise<void> {
+	checkArgumentCount('resumeGroup', arguments.length, 3);
 	checkConnection(db);
 	const sql = `SELECT jobq.resume_group($1::text, $2::text)::text ${IF_QUEUE_EXISTS}`;
 	await queryRows(db, sql, groupParams(queue, key));
@@ -63,6 +65,7 @@ export async function unblockGroup(
 	key: string,
 	options: { head?: 'retry' | 'skip' } = {},
 ): Promise<void> {
+	checkArgumentCount('unblockGroup', arguments.length, 4);
 	checkConnection(db);
 	const values = groupParams(queue, key);
 	const args = appendNamedArguments('$1::text, $2::text', values, options, UNBLOCK_OPTIONS);

@@ -2,6 +2,7 @@
 
 import type { Unchecked } from '../db/types';
 import { toDate } from '../db/values';
+import { guardResult } from '../job/dropped-result';
 
 /** A job's state. A job that has run out of attempts is `'dead'`: there is no `'failed'` state. */
 export type JobState =
@@ -59,8 +60,13 @@ export interface JobInfo {
 	worker: string | null;
 	/** The latest progress value that the handler reported. */
 	progress: Unchecked;
-	/** The handler's return value, if the job has completed. */
+	/**
+	 * The handler's return value, if the job has completed. Reading it throws `ResultDropped` if it
+	 * could not be stored.
+	 */
 	result: Unchecked;
+	/** Why the result could not be stored, or `null` if it was not dropped. */
+	resultDropped: string | null;
 	/** The most recent error message, if any. */
 	lastError: string | null;
 	/**
@@ -122,8 +128,9 @@ export const JOB_STATES: JobState[] = [
 ];
 
 export function toJobInfo(row: JobRow): JobInfo {
-	return {
-		id: String(row.job_id),
+	const id = String(row.job_id);
+	return guardResult(id, {
+		id,
 		queue: row.queue,
 		name: row.name,
 		state: row.state,
@@ -149,7 +156,7 @@ export function toJobInfo(row: JobRow): JobInfo {
 		runAt: toDate(row.run_at),
 		startedAt: toDate(row.started_at),
 		finishedAt: toDate(row.finished_at),
-	};
+	});
 }
 
 // Computes JobRow's error_kind, which jobq.job() does not return.

@@ -3,7 +3,7 @@
 import { checkOptions } from '../db/check-options';
 import { checkConnection, queryRows, type Connection } from '../db/database';
 import { parse } from '../db/json';
-import { toDate, textParam } from '../db/values';
+import { checkArgumentCount, toDate, textParam } from '../db/values';
 
 /**
  * What a worker is doing in a queue. A `'draining'` worker receives no new jobs. A `'silent'` one
@@ -63,6 +63,7 @@ export async function listWorkers(
 	db: Connection,
 	options: { queue?: string } = {},
 ): Promise<WorkerInfo[]> {
+	checkArgumentCount('listWorkers', arguments.length, 2);
 	checkConnection(db);
 	checkOptions(options, ['queue']);
 	const queue = options.queue === undefined ? null : textParam(options.queue, 'queue');

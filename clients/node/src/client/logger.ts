@@ -29,8 +29,18 @@ const isWinston = (logger: object): logger is WinstonLogger => 'transports' in l
 
 const LEVELS: LogLevel[] = ['info', 'warn', 'error'];
 
+const CONTROL_CHARACTERS = /[\p{Cc}\u2028\u2029]/gu;
+
+function escapeControls(text: string): string {
+	return text.replace(CONTROL_CHARACTERS, (character) =>
+		character === '\n' ? '\\n' : `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
+	);
+}
+
+// Only our own prefix can start a line, so that a job's name, key or error cannot forge a message.
 function printToStderr({ err }: LogFields, message: string): void {
-	console.error(`jobq: ${message}${err === undefined ? '' : `\n${errorText(err)}`}`);
+	const lines = [`jobq: ${message}`, ...(err === undefined ? [] : errorText(err).split('\n'))];
+	console.error(lines.map(escapeControls).join('\n  '));
 }
 
 // winston takes the message and its fields as one object, and would serialize an Error as {}.

@@ -3,14 +3,16 @@
 import { setTimeout as sleep } from 'timers/promises';
 import { checkObject, checkOptions } from '../db/check-options';
 import { checkConnection, queryRows, queryValue, type Connection } from '../db/database';
-import { parse, serializePayload, ensureStorable } from '../db/json';
+import { parse } from '../db/json';
 import {
 	defineOptions,
 	appendNamedArguments,
 	rejectNullOptions,
 	type OptionTable,
 } from '../db/sql-arguments';
+import { serializePayload, ensureStorable } from '../db/storable';
 import {
+	checkArgumentCount,
 	checkChoice,
 	throwInvalid,
 	arrayConverter,
@@ -62,6 +64,7 @@ const RETRY_SQL = `SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) AS 
  * @returns The job, or `null` if it never existed or has been deleted from the history.
  */
 export async function getJob(db: Connection, id: string): Promise<JobInfo | null> {
+	checkArgumentCount('getJob', arguments.length, 2);
 	checkConnection(db);
 	const sql = selectJobs('jobq.job($1::text::bigint)');
 	const text = await queryValue(db, sql, [jobIdParam(id)]);
@@ -108,6 +111,7 @@ export async function listJobsPage(
 	queue: string,
 	options: ListJobsOptions = {},
 ): Promise<{ jobs: JobInfo[]; cursor: string | null }> {
+	checkArgumentCount('listJobsPage', arguments.length, 3);
 	checkConnection(db);
 	checkObject(options);
 	checkChoice(options.state ?? 'all', 'state', [...JOB_STATES, 'finished', 'all']);
@@ -148,6 +152,7 @@ export async function* listJobs(
 	queue: string,
 	options: ListJobsOptions = {},
 ): AsyncGenerator<JobInfo, void> {
+	checkArgumentCount('listJobs', arguments.length, 3);
 	checkConnection(db);
 	checkObject(options);
 	let { cursor } = options;
@@ -174,6 +179,7 @@ export async function findJob(
 	queue: string,
 	uniqueKey: string,
 ): Promise<string | null> {
+	checkArgumentCount('findJob', arguments.length, 3);
 	checkConnection(db);
 	const sql = `SELECT jobq.find_job($1::text, $2::text)::text AS value ${IF_QUEUE_EXISTS}`;
 	return queryValue(db, sql, [asText(queue, 'queue'), asText(uniqueKey, 'uniqueKey')]);
@@ -185,9 +191,10 @@ export type CancelStatus = 'cancelled' | 'active' | 'finished' | 'not_found';
 /**
  * Cancels a waiting job, or asks a running job to stop.
  *
- * A running handler is notified at the next heartbeat, within 10 seconds by default, and may still
- * complete. Child jobs and batch members are cancelled too. Requires the `manage` privilege, or
- * `enqueue` if your role enqueued the job.
+ * A running handler is notified when it saves a step or checkpoint, or at the next heartbeat, which
+ * is within 10 seconds by default. It may still complete. Child jobs and batch members are
+ * cancelled too. Requires the `manage` privilege, or `enqueue` if your role enqueued the job.
+ * Otherwise it fails with SQLSTATE 42501, unless your role has no privilege on the queue at all.
  *
  * @param db - The connection, pool or transaction to use.
  * @param id - The job ID.
@@ -195,6 +202,7 @@ export type CancelStatus = 'cancelled' | 'active' | 'finished' | 'not_found';
  *   if it had already finished, or `'not_found'`.
  */
 export async function cancel(db: Connection, id: string): Promise<CancelStatus> {
+	checkArgumentCount('cancel', arguments.length, 2);
 	checkConnection(db);
 	const sql = 'SELECT jobq.cancel($1::text::bigint) AS value';
 	return (await queryValue(db, sql, [jobIdParam(id)])) as CancelStatus;
@@ -208,6 +216,7 @@ export async function cancel(db: Connection, id: string): Promise<CancelStatus> 
  * @returns Whether the job was made ready. This is `false` for jobs in any other state.
  */
 export async function retry(db: Connection, id: string): Promise<boolean> {
+	checkArgumentCount('retry', arguments.length, 2);
 	checkConnection(db);
 	return (await queryValue(db, RETRY_SQL, [jobIdParam(id)])) === 'ok';
 }
@@ -222,6 +231,7 @@ export async function retry(db: Connection, id: string): Promise<boolean> {
  * @returns The new job's ID.
  */
 export async function rerun(db: Connection, id: string): Promise<string> {
+	checkArgumentCount('rerun', arguments.length, 2);
 	checkConnection(db);
 	const sql = 'SELECT jobq.rerun($1::text::bigint)::text AS value';
 	return (await queryRows(db, sql, [jobIdParam(id)]))[0].value;
@@ -244,6 +254,7 @@ export async function waitJob(
 	id: string,
 	options: { timeout?: number } = {},
 ): Promise<JobInfo | null> {
+	checkArgumentCount('waitJob', arguments.length, 3);
 	checkConnection(db);
 	checkOptions(options, ['timeout']);
 	const { timeout = 30000 } = options;
@@ -306,6 +317,7 @@ export async function retryDeadJobs(
 	queue: string,
 	options: RetryDeadJobsOptions = {},
 ): Promise<number> {
+	checkArgumentCount('retryDeadJobs', arguments.length, 3);
 	checkConnection(db);
 	rejectNullOptions(options);
 	const values = [asText(queue, 'queue')];
@@ -329,6 +341,7 @@ export type DeleteStatus = 'ok' | 'active' | 'not_found';
  *   which is not deleted.
  */
 export async function deleteJobs(db: Connection, ids: readonly string[]): Promise<DeleteStatus[]> {
+	checkArgumentCount('deleteJobs', arguments.length, 2);
 	checkConnection(db);
 	const sql = 'SELECT status FROM jobq.delete_jobs($1::text::bigint[])';
 	const rows = await queryRows<{ status: DeleteStatus }>(db, sql, [
@@ -355,6 +368,7 @@ export async function alterJob(
 	id: string,
 	changes: { payload?: unknown; priority?: number; runAt?: Date | string; maxAttempts?: number },
 ): Promise<void> {
+	checkArgumentCount('alterJob', arguments.length, 3);
 	checkConnection(db);
 	checkObject(changes);
 	// Unlike the other changes, the payload can be null, which is a JSON value.
@@ -390,6 +404,7 @@ export interface Explanation {
  * @returns A list of findings, each with a suggested fix if there is one.
  */
 export async function explainJob(db: Connection, id: string): Promise<Explanation[]> {
+	checkArgumentCount('explainJob', arguments.length, 2);
 	checkConnection(db);
 	const sql = 'SELECT kind, message, fix FROM jobq.explain_job($1::text::bigint)';
 	return [...(await queryRows<Explanation>(db, sql, [jobIdParam(id)]))];

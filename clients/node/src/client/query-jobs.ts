@@ -3,7 +3,14 @@
 import { checkOptions } from '../db/check-options';
 import { arrayLiteral, checkConnection, queryRows, type Connection } from '../db/database';
 import { parse } from '../db/json';
-import { arrayConverter, booleanParam, checkChoice, throwInvalid, textParam } from '../db/values';
+import {
+	checkArgumentCount,
+	arrayConverter,
+	booleanParam,
+	checkChoice,
+	throwInvalid,
+	textParam,
+} from '../db/values';
 import {
 	ERROR_KIND_COLUMN,
 	JOB_STATES,
@@ -99,6 +106,7 @@ function queryParams(query: JobQuery): string[] {
  * @throws `TypeError` if a state or another option is invalid.
  */
 export async function queryJobs(db: Connection, query: JobQuery): Promise<JobQueryResult> {
+	checkArgumentCount('queryJobs', arguments.length, 2);
 	checkConnection(db);
 	checkOptions(query, ['queues', 'states', 'attempted', 'order', 'offset', 'limit']);
 	const order = query.order ?? 'newest';

@@ -52,9 +52,9 @@ export interface QueueSettings<Duration = number> {
 	keepCompleted: Duration;
 	/**
 	 * How long the queue keeps dead jobs before deleting them. A job that blocks a FIFO group is
-	 * not deleted. Defaults to 30 days.
+	 * not deleted. By default, dead jobs are kept forever.
 	 */
-	keepDead: Duration;
+	keepDead: Duration | null;
 	/**
 	 * The queue that receives a new job whenever a job fails permanently. It must exist, and needs
 	 * its own handler. Defaults to none.

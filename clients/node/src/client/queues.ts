@@ -18,7 +18,7 @@ import {
 	appendNamedArguments,
 	rejectNullOptions,
 } from '../db/sql-arguments';
-import { textParam } from '../db/values';
+import { checkArgumentCount, textParam } from '../db/values';
 import type { QueueOptions, QueueSettings } from './queue-settings';
 
 /** Holds the number of jobs in each state, for one queue. */
@@ -121,6 +121,7 @@ export async function queryCreatingQueue<Row>(
  * @throws If your role can neither see the queue nor create it (SQLSTATE 42704).
  */
 export async function countJobs(db: Connection, queue: string): Promise<JobCounts> {
+	checkArgumentCount('countJobs', arguments.length, 2);
 	checkConnection(db);
 	const counts = await readQueue<JobCounts>(db, queue, COUNTS_JSON_SQL);
 	return counts ?? (Object.fromEntries(COUNTED_STATES.map((state) => [state, 0])) as JobCounts);
@@ -135,6 +136,7 @@ export async function countJobs(db: Connection, queue: string): Promise<JobCount
  * @throws If your role can neither see the queue nor create it (SQLSTATE 42704).
  */
 export async function getQueue(db: Connection, name: string): Promise<QueueInfo | null> {
+	checkArgumentCount('getQueue', arguments.length, 2);
 	checkConnection(db);
 	return readQueue(db, name, QUEUE_INFO_JSON_SQL);
 }
@@ -145,6 +147,7 @@ export async function getQueue(db: Connection, name: string): Promise<QueueInfo 
  * @param db - The connection, pool or transaction to use.
  */
 export async function listQueues(db: Connection): Promise<QueueInfo[]> {
+	checkArgumentCount('listQueues', arguments.length, 1);
 	checkConnection(db);
 	const sql = `SELECT ${QUEUE_INFO_JSON_SQL}::text AS value
 		FROM jobq.queues q ORDER BY queue COLLATE "C"`;
@@ -169,6 +172,7 @@ export async function createQueue(
 	name: string,
 	options: QueueOptions = {},
 ): Promise<boolean> {
+	checkArgumentCount('createQueue', arguments.length, 3);
 	checkConnection(db);
 	checkObject(options);
 	const reset = SETTING_NAMES.filter((option) => options[option as keyof QueueSettings] === null);
@@ -197,6 +201,7 @@ export async function createQueue(
  * @param reason - A note for operators, which `getQueue` returns.
  */
 export async function pauseQueue(db: Connection, name: string, reason?: string): Promise<void> {
+	checkArgumentCount('pauseQueue', arguments.length, 3);
 	checkConnection(db);
 	const values = [textParam(name, 'queue'), reason == null ? null : textParam(reason, 'reason')];
 	await queryCreatingQueue(db, 'SELECT jobq.pause_queue($1::text, $2::text)::text', values);
@@ -209,6 +214,7 @@ export async function pauseQueue(db: Connection, name: string, reason?: string):
  * @param name - The queue name.
  */
 export async function resumeQueue(db: Connection, name: string): Promise<void> {
+	checkArgumentCount('resumeQueue', arguments.length, 2);
 	checkConnection(db);
 	const sql = `SELECT jobq.resume_queue($1::text)::text ${IF_QUEUE_EXISTS}`;
 	await queryRows(db, sql, [textParam(name, 'queue')]);
@@ -241,6 +247,7 @@ export async function purgeQueue(
 	name: string,
 	options: PurgeOptions = {},
 ): Promise<number> {
+	checkArgumentCount('purgeQueue', arguments.length, 3);
 	checkConnection(db);
 	rejectNullOptions(options);
 	const values = [textParam(name, 'queue')];
@@ -265,6 +272,7 @@ export async function dropQueue(
 	name: string,
 	options: { force?: boolean } = {},
 ): Promise<boolean> {
+	checkArgumentCount('dropQueue', arguments.length, 3);
 	checkConnection(db);
 	const values = [textParam(name, 'queue')];
 	const args = appendNamedArguments('$1::text', values, options, DROP_OPTIONS);

@@ -4,7 +4,8 @@ import { checkOptions } from '../db/check-options';
 import { checkConnection, queryRows, queryValue, type Connection } from '../db/database';
 import { parse } from '../db/json';
 import type { Unchecked } from '../db/types';
-import { textParam, toDate } from '../db/values';
+import { checkArgumentCount, textParam, toDate } from '../db/values';
+import { forgetDefaultSchedule } from './default-schedules';
 
 /** A cron schedule, as returned by `listSchedules`. */
 export interface ScheduleInfo {
@@ -88,6 +89,7 @@ export async function* listSchedules(
 	db: Connection,
 	options: { queue?: string } = {},
 ): AsyncGenerator<ScheduleInfo, void> {
+	checkArgumentCount('listSchedules', arguments.length, 2);
 	checkConnection(db);
 	checkOptions(options, ['queue']);
 	const { queue } = options;
@@ -111,9 +113,12 @@ export async function* listSchedules(
  * @returns Whether a schedule with this name existed and was visible to your role.
  */
 export async function unschedule(db: Connection, name: string): Promise<boolean> {
+	checkArgumentCount('unschedule', arguments.length, 2);
 	checkConnection(db);
 	const sql = 'SELECT jobq.unschedule($1::text)::text AS value';
-	return (await queryValue(db, sql, [textParam(name, 'name')])) === 'true';
+	const existed = (await queryValue(db, sql, [textParam(name, 'name')])) === 'true';
+	forgetDefaultSchedule(name);
+	return existed;
 }
 
 // Saves a schedule under its default name, which is the job name. Throws if another queue already

@@ -1,6 +1,6 @@
 // Finds the server that holds a job.
 
-import { integerParam, throwInvalid } from '../db/values';
+import { checkSingleArgument, integerParam, throwInvalid } from '../db/values';
 
 // A job ID has an 8-bit shard number above a 45-bit counter.
 const SHARD_SHIFT = 45n;
@@ -15,7 +15,9 @@ const MAX_JOB_ID = 2n ** 53n - 1n;
  * is 0 if that function was never called.
  * @throws `TypeError` if `id` cannot be a job ID.
  */
-export function shardOf(id: string): number {
+export function shardOf(id: string): number;
+export function shardOf(id: string, ...extra: unknown[]): number {
+	checkSingleArgument('shardOf', extra);
 	const value = BigInt(integerParam(id, 'the job ID'));
 	if (value < 1n || value > MAX_JOB_ID) {
 		throwInvalid(id, 'the job ID', `between 1 and ${MAX_JOB_ID}`);

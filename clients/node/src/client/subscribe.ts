@@ -7,7 +7,8 @@ import { checkConnection, type Connection, type SqlValue } from '../db/database'
 import { parse } from '../db/json';
 import { pollShared } from '../db/shared-query';
 import type { Unchecked } from '../db/types';
-import { checkSignal, throwInvalid, textParam } from '../db/values';
+import { checkArgumentCount, checkSignal, throwInvalid, textParam } from '../db/values';
+import { guardResult } from '../job/dropped-result';
 
 /**
  * The events that a queue can publish. `'failed'` is followed by `'retrying'` or `'dead'`, and
@@ -65,8 +66,13 @@ export interface Event {
 	count: number | null;
 	/** How long the attempt ran, in milliseconds. */
 	duration: number | null;
-	/** The job's result, for a `'completed'` event. */
+	/**
+	 * The job's result, for a `'completed'` event. Reading it throws `ResultDropped` if it
+	 * could not be stored.
+	 */
 	result: Unchecked;
+	/** Why the result could not be stored, or `null` if it was not dropped. */
+	resultDropped: string | null;
 }
 
 // A row of jobq.events(), as JSON.
@@ -158,7 +164,7 @@ function checkEventsEnabled(
 }
 
 function toEvent([row, jobId, delay, duration]: EventTuple): Event {
-	return {
+	return guardResult(jobId, {
 		position: row.position,
 		at: new Date(row.at),
 		queue: row.queue,
@@ -173,7 +179,7 @@ function toEvent([row, jobId, delay, duration]: EventTuple): Event {
 		count: row.count,
 		duration,
 		result: row.result,
-	};
+	});
 }
 
 async function* eventsAfter(
@@ -217,6 +223,7 @@ export async function subscribe(
 	queue: string,
 	options: { events?: readonly EventName[]; signal?: AbortSignal } = {},
 ): Promise<AsyncGenerator<Event, void>> {
+	checkArgumentCount('subscribe', arguments.length, 3);
 	checkConnection(db);
 	checkOptions(options, ['events', 'signal']);
 	const { events, signal } = options;

@@ -3,6 +3,7 @@
 import type { IncomingMessage, ServerResponse } from 'http';
 import type { Pool } from '../db/database';
 import type { Unchecked } from '../db/types';
+import { checkArgumentCount } from '../db/values';
 import { HttpError, DashboardMount, type DashboardOptions } from './mount';
 
 /** The global `Request` or `Response` type, if your TypeScript configuration declares it. */
@@ -45,6 +46,7 @@ export function dashboard<Req = Unchecked>(
 	pool: Pool<unknown>,
 	options: DashboardOptions<Req>,
 ): (request: Req, response: object) => Promise<void> {
+	checkArgumentCount('dashboard', arguments.length, 2);
 	const mount = new DashboardMount(pool, options);
 	return async (original, outgoing) => {
 		const request = original as NodeRequest;
@@ -75,6 +77,7 @@ export function dashboardFetch<Req = FetchType<'Request'>>(
 	pool: Pool<unknown>,
 	options: DashboardOptions<Req>,
 ): (request: Req) => Promise<FetchType<'Response'>> {
+	checkArgumentCount('dashboardFetch', arguments.length, 2);
 	const mount = new DashboardMount(pool, options);
 	return async (original) => {
 		const request = original as Request;

@@ -26,6 +26,7 @@ export type ClaimRow = [
 export const CRASH_USES_ATTEMPT = 1;
 export const IS_CHILD = 2;
 export const HAS_FINISHED_WAITS = 4;
+export const IS_BATCH_MEMBER = 8;
 
 export type ClaimResponse = [elapsed: number, ...rows: ClaimRow[]];
 

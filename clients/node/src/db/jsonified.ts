@@ -1,14 +1,25 @@
-// The type of a value after jobq has stored it as JSON. It mirrors json.ts and
+// The type of a value after jobq has stored it as JSON. It mirrors storable.ts and
 // job/resolve-result.ts.
 
 type JsonValue = string | number | boolean | null | JsonValue[] | { [key: string]: JsonValue };
 
-// Types that JSON cannot represent. Object properties of these types are dropped, and anywhere else
-// the value becomes null.
-type Omitted = undefined | void | symbol | ((...args: never) => unknown);
+// Object properties of these types are dropped.
+type Omitted = undefined | void | ((...args: never) => unknown);
 
-// Types that JSON.stringify() serializes as an empty object.
-type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
+// Types that jobq refuses to store, because they would lose data.
+type Refused =
+	| symbol
+	| ReadonlyMap<unknown, unknown>
+	| ReadonlySet<unknown>
+	| WeakMap<object, unknown>
+	| WeakSet<object>
+	| RegExp
+	| ArrayBuffer
+	| ArrayBufferView
+	| { readonly bodyUsed: boolean; arrayBuffer(): unknown }; // Request and Response
+
+// Other objects can have a name and a message too, so look for the stack as well.
+type IsError<T> = T extends Error ? ('stack' extends keyof T ? true : false) : false;
 
 type StoredKey<T, Key extends keyof T> = Key extends symbol
 	? never
@@ -27,11 +38,12 @@ type StoredArray<T extends readonly unknown[]> = T[number][] extends T
 
 /**
  * What remains of a `T` after it has been stored as JSON. A `Date` becomes a string, `undefined`
- * becomes `null`, methods disappear, and a `Map` or `Set` becomes an empty object. A `bigint`
- * becomes a number unless that would lose precision.
+ * becomes `null`, and a class instance loses its methods. A `bigint` becomes a number unless that
+ * would lose precision. A type that jobq refuses to store, such as a `Map`, `Set` or `Error`,
+ * becomes `never`.
  *
- * TypeScript cannot tell a getter from a property, so a class's getters and an `Error`'s message
- * remain in the type although they are not stored.
+ * TypeScript cannot tell a getter from a property, so a class's getters remain in the type although
+ * they are not stored.
  */
 // prettier-ignore
 export type Jsonified<T> =
@@ -40,8 +52,8 @@ export type Jsonified<T> =
 	T extends PromiseLike<infer Value> ? Jsonified<Value> :
 	T extends { toJSON(): infer Value } ? Jsonified<Value> :
 	T extends bigint ? number | bigint :
-	T extends Omitted ? null :
-	T extends Opaque ? Record<never, never> :
-	T extends ArrayBufferView ? Record<number, number> :
+	T extends undefined | void ? null :
+	T extends Omitted | Refused ? never :
+	IsError<T> extends true ? never :
 	T extends readonly unknown[] ? StoredArray<T> :
 	{ [Key in keyof T as StoredKey<T, Key>]: StoredProperty<T[Key]> };

@@ -2,9 +2,8 @@
 
 import { checkObject, unknownOptionError } from './check-options';
 import type { SqlValue } from './database';
-import { stringify, ensureStorable } from './json';
+import { serializeValue } from './storable';
 import {
-	throwInvalid,
 	textParam,
 	integerParam,
 	booleanParam,
@@ -12,10 +11,6 @@ import {
 	timestampParam,
 	arrayConverter,
 } from './values';
-
-function jsonbParam(value: unknown, option: string): string {
-	return ensureStorable(stringify(value) ?? throwInvalid(value, option, 'a JSON value'), option);
-}
 
 // For each SQL type, the function that validates a value and converts it to text.
 const PARAM_CONVERTERS = {
@@ -25,7 +20,7 @@ const PARAM_CONVERTERS = {
 	boolean: booleanParam,
 	interval: intervalParam,
 	timestamptz: timestampParam,
-	jsonb: jsonbParam,
+	jsonb: serializeValue,
 	'text[]': arrayConverter(textParam),
 	'int[]': arrayConverter(integerParam),
 	'bigint[]': arrayConverter(integerParam),
@@ -134,6 +129,6 @@ export function encodeJobOptions({
 		[name, Buffer.from(value).toString()] as const;
 	const entries = toSqlArguments(options, ENQUEUE_OPTIONS).map(toEntry);
 	if (headers == null) return Object.fromEntries(entries);
-	jsonbParam(headers, 'headers'); // called only for validation
+	serializeValue(headers, 'headers'); // called only for validation
 	return { ...Object.fromEntries(entries), headers };
 }

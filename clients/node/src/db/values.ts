@@ -5,7 +5,10 @@
 import { inspect, types } from 'util';
 import { arrayLiteral } from './database';
 
-const YEAR_MS = 365 * 24 * 60 * 60 * 1000;
+const YEAR_MS = 365.25 * 24 * 60 * 60 * 1000;
+
+// ISO 8601 with an offset. The server would read anything else in its own time zone and date style.
+const TIME_WITH_OFFSET = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d(:?\d\d)?)$/i;
 
 // Detects a timestamp that was passed instead of a duration. This is an easy mistake, because
 // BullMQ's moveToDelayed() takes Date.now() + delay. The 50-year minimum avoids false positives
@@ -23,7 +26,22 @@ export function throwInvalid(value: unknown, option: string, expected: string): 
 			: 'await it first';
 		throw new TypeError(`${option} must be ${expected}, not a Promise: ${advice}`);
 	}
-	throw new TypeError(`${option} must be ${expected}, not ${inspect(value, { depth: 0 })}`);
+	// Show only an object's class, because it may be a payload or part of one.
+	throw new TypeError(`${option} must be ${expected}, not ${inspect(value, { depth: -1 })}`);
+}
+
+// Throws if a public function was called with more arguments than it has parameters. They are
+// usually options that the caller expects to have an effect.
+export function checkArgumentCount(name: string, count: number, max: number): void {
+	if (count <= max) return;
+	const limit = max === 0 ? 'no arguments' : `at most ${max} argument${max === 1 ? '' : 's'}`;
+	throw new TypeError(`${name}() takes ${limit}, but got ${count}`);
+}
+
+// Like checkArgumentCount() for a function with one parameter, which may be passed to Array.map().
+export function checkSingleArgument(name: string, extra: unknown[]): void {
+	const isMapCallback = typeof extra[0] === 'number' && Array.isArray(extra[1]);
+	if (!isMapCallback) checkArgumentCount(name, extra.length + 1, 1);
 }
 
 export function checkFunction(value: unknown, option: string, expected = 'a function'): void {
@@ -42,7 +60,8 @@ export function checkChoice<T>(value: T, option: string, choices: readonly T[]):
 
 export function textParam(value: unknown, option: string): string {
 	if (typeof value === 'string') {
-		return value.includes('\0') ? throwInvalid(value, option, 'free of NUL characters') : value;
+		if (value.includes('\0')) throw new TypeError(`${option} must be free of NUL characters`);
+		return value;
 	}
 	if (Number.isFinite(value) || typeof value === 'bigint') return String(value);
 	return throwInvalid(value, option, 'a string or a number');
@@ -96,11 +115,11 @@ export function intervalParam(value: unknown, option: string): string {
 }
 
 export function timestampParam(value: unknown, option: string): string {
-	if (typeof value === 'string') return value;
-	return (
-		(value as Partial<Date> | null)?.toJSON?.() ??
-		throwInvalid(value, option, 'a Date or a string')
-	);
+	const text = typeof value === 'string' ? value : (value as Partial<Date> | null)?.toJSON?.();
+	if (typeof text === 'string' && (types.isDate(value) || TIME_WITH_OFFSET.test(text)))
+		return text;
+	const expected = "a Date or an ISO 8601 time with an offset, such as '2030-01-31T09:00+01:00'";
+	return throwInvalid(value, option, expected);
 }
 
 // Parses a nullable timestamp from the server's JSON.

@@ -124,8 +124,8 @@ export interface Definition<Payload = Unchecked, Result = unknown> {
 	 * Creates or updates a cron schedule that enqueues this job.
 	 *
 	 * It is safe to call on every application start, because it replaces the schedule with the same
-	 * name. Scheduled jobs have no delay or unique key. Runs missed during downtime are skipped
-	 * unless you set `missed`.
+	 * name. Scheduled jobs have no delay or unique key. After downtime, the last missed run is
+	 * made up, unless you set `missed`.
 	 *
 	 * Requires the `manage` privilege. An invalid expression or time zone fails with SQLSTATE
 	 * 22023.
@@ -135,7 +135,8 @@ export interface Definition<Payload = Unchecked, Result = unknown> {
 	 *   `'every 30 seconds'`.
 	 * @param payload - The job's input, stored as JSON.
 	 * @param options - The time zone, which defaults to UTC, and other `ScheduleOptions`.
-	 * @throws If you pass no `name`, and another queue has a schedule named after this job.
+	 * @throws If you pass no `name`, and another queue has a schedule named after this job, or
+	 *   this process has already declared a different schedule for it without a name.
 	 */
 	schedule(
 		db: Connection,
@@ -153,6 +154,7 @@ export interface Definition<Payload = Unchecked, Result = unknown> {
 	 * @param payload - The job's input, stored as JSON.
 	 * @param options - The job properties, steps and signals to simulate.
 	 * @returns The handler's result.
+	 * @throws `ResultDropped` if that result could not be stored as JSON.
 	 */
 	perform(payload: Payload, options?: PerformOptions): Promise<Result>;
 }

@@ -16,7 +16,7 @@ export interface EnqueueOptions {
 	delay?: Interval | null;
 	/**
 	 * The earliest time at which the job can start. A past time means now. Cannot be combined with
-	 * `delay`.
+	 * `delay`. A string must be in ISO 8601 format with an offset, as in `'2030-01-31T09:00Z'`.
 	 */
 	runAt?: Date | string;
 	/**
@@ -26,7 +26,8 @@ export interface EnqueueOptions {
 	groupKey?: string | null;
 	/**
 	 * The key that deduplicates jobs, up to 256 bytes. While a job is waiting or running, no other
-	 * job with its key is added to the queue. See `onConflict`.
+	 * job with its key is added to the queue. See `onConflict`. If a job with another name holds
+	 * the key, the call fails with SQLSTATE 22023.
 	 */
 	uniqueKey?: string | null;
 	/**
@@ -121,8 +122,8 @@ export interface ScheduleOptions extends Pick<
 	/** The time zone of the cron expression, such as `'Europe/Berlin'`. Defaults to UTC. */
 	timezone?: string;
 	/**
-	 * What a schedule does about runs missed during downtime: `'skip'` (the default) drops them,
-	 * `'last'` enqueues one job, and `'all'` enqueues one per run, up to the latest 100.
+	 * What a schedule does about runs missed during downtime: `'last'` (the default) enqueues one
+	 * job, `'skip'` drops them, and `'all'` enqueues one per run, up to the latest 100.
 	 */
 	missed?: 'skip' | 'last' | 'all';
 	/**

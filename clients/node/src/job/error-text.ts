@@ -34,6 +34,10 @@ export function joinTruncated(parts: string[], maxBytes = MAX_ERROR_BYTES): stri
 	return texts.join('\n');
 }
 
+// Escapes the characters that a database's encoding may be unable to represent.
+export const toAscii = (text: string) =>
+	text.replace(/[^\0-\x7f]/gu, (character) => `\\u{${character.codePointAt(0)!.toString(16)}}`);
+
 function directCauses(thrown: unknown): unknown[] {
 	const error = thrown as MaybeObject;
 	const members: unknown[] = Array.isArray(error?.errors) ? error.errors : [];

@@ -2,12 +2,20 @@
 // attempt would repeat the step's side effects.
 
 import { sqlstate } from '../db/database';
-import * as json from '../db/json';
+import { UnstorableValue, messageOf, serializeValue } from '../db/storable';
 import type { Lifecycle } from './lifecycle';
 import { WorkflowError } from './outcomes';
 
-// A result as JSON text, or the message of the error that prevents serializing it.
-export type SerializedResult = { text: string } | { error: string };
+// Why a result cannot be stored. Unlike the error, the reason never includes the result's contents.
+export interface Refusal {
+	error: string;
+	reason: string;
+}
+
+export type SerializedResult = { text: string } | Refusal;
+
+const RESULT_ADVICE =
+	'Return plain JSON values, or return nothing, as in async () => { await work(); }';
 
 // Errors that a retry cannot fix: invalid data, an exceeded PostgreSQL limit, too many steps, or an
 // oversized result.
@@ -15,11 +23,11 @@ const PERMANENT_SQLSTATES = /^(22|54|JQ003|JQ004)/;
 
 export function serializeResult(result: unknown): SerializedResult {
 	try {
-		const text = json.stringify(result ?? null);
-		if (text !== undefined) return { text: json.ensureStorable(text, 'result') };
-		return { error: `a value of type ${typeof result} is not JSON-serializable` };
+		return { text: serializeValue(result, 'result', RESULT_ADVICE) };
 	} catch (error) {
-		return { error: String((error as Error | null)?.message ?? error) };
+		const reason =
+			error instanceof UnstorableValue ? error.reason : 'serializing it threw an error';
+		return { error: messageOf(error), reason };
 	}
 }
 

@@ -1,6 +1,7 @@
 // Links each job's trace to the trace that enqueued it, if the application uses OpenTelemetry.
 
 import type * as OpenTelemetry from '@opentelemetry/api';
+import { copyHeaders } from '../db/storable';
 import { isError } from '../db/values';
 import type { Job } from './job';
 import type { Lifecycle } from './lifecycle';
@@ -26,7 +27,9 @@ function traceHeaders() {
 
 export function inject<Options extends { headers?: JobHeaders }>(options: Options): Options {
 	const headers = traceHeaders();
-	return headers ? { ...options, headers: { ...headers, ...options.headers } } : options;
+	return headers
+		? { ...options, headers: { ...headers, ...copyHeaders(options.headers) } }
+		: options;
 }
 
 export function injectMany<Options extends { headers?: JobHeaders[] }>(
@@ -37,7 +40,10 @@ export function injectMany<Options extends { headers?: JobHeaders[] }>(
 	if (!headers) return options;
 	return {
 		...options,
-		headers: Array.from({ length: count }, (_, i) => ({ ...headers, ...options.headers?.[i] })),
+		headers: Array.from({ length: count }, (_, i) => ({
+			...headers,
+			...copyHeaders(options.headers?.[i]),
+		})),
 	};
 }
 

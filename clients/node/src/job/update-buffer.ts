@@ -1,19 +1,9 @@
 // Validates and holds what a handler passes to job.log(), job.setCost() and job.progress(), until
 // the worker sends it.
 
-import { inspect, types } from 'util';
-import * as json from '../db/json';
-import { isError } from '../db/values';
-import { errorText } from './error-text';
+import { serializeReadable } from './readable';
 
 const MAX_BUFFERED_LINES = 100000; // per job
-
-// Converts errors, maps and sets to text, because JSON.stringify() would turn them into {}.
-function toLoggable(value: unknown): unknown {
-	if (typeof value !== 'object') return value;
-	if (isError(value)) return errorText(value);
-	return types.isMap(value) || types.isSet(value) ? inspect(value) : value;
-}
 
 // Returns the JSON text for the arguments of job.log().
 export function serializeLogLine(values: unknown[]): string {
@@ -22,7 +12,7 @@ export function serializeLogLine(values: unknown[]): string {
 			'job.log() takes one value: to log several, wrap them in an array or an object',
 		);
 	}
-	return json.stringifyWith(values[0], toLoggable) ?? 'null';
+	return serializeReadable(values[0]);
 }
 
 export function checkCost(cost: number): void {
@@ -38,6 +28,7 @@ export class UpdateBuffer {
 	progress: { value: unknown } | null = null; // serialized only if it is sent
 	nextProgressAt = 0; // the earliest time for the next periodic update
 	seq = 0; // number of lines flushed so far
+	#droppedLines = 0;
 
 	get isEmpty() {
 		return this.lines.length === 0 && this.cost === null && this.progress === null;
@@ -46,6 +37,17 @@ export class UpdateBuffer {
 	// If the buffer is full, drops the oldest lines, as the server does.
 	addLine(text: string): void {
 		if (this.lines.push(text) > MAX_BUFFERED_LINES)
-			this.lines.splice(0, MAX_BUFFERED_LINES / 10);
+			this.#droppedLines += this.lines.splice(0, MAX_BUFFERED_LINES / 10).length;
+	}
+
+	// Removes and returns the lines. The notice about dropped ones comes last, or the server might
+	// drop it too.
+	takeLines(): string[] {
+		const lines = this.lines.splice(0);
+		const count = this.#droppedLines;
+		if (count > 0)
+			lines.push(`"jobq: dropped ${count} earlier log lines: the buffer was full"`);
+		this.#droppedLines = 0;
+		return lines;
 	}
 }

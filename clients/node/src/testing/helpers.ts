@@ -17,7 +17,7 @@ import {
 import * as json from '../db/json';
 import type { Jsonified } from '../db/jsonified';
 import type { Interval } from '../db/types';
-import { intervalParam, throwInvalid } from '../db/values';
+import { checkArgumentCount, intervalParam, throwInvalid } from '../db/values';
 import type { Definition } from '../job/definition';
 import { checkDefinition } from '../job/handlers';
 import {
@@ -51,6 +51,7 @@ export async function enqueued<Payload>(
 	db: Connection,
 	job: Definition<Payload>,
 ): Promise<Jsonified<Payload>[]> {
+	checkArgumentCount('enqueued', arguments.length, 2);
 	checkConnection(db);
 	checkDefinition(job, 'the second argument of enqueued()');
 	const rows = await queryRows(
@@ -93,6 +94,7 @@ export async function runAll(
 	jobs: Definition[],
 	options: { ahead?: Interval; ignoreErrors?: boolean } = {},
 ): Promise<void> {
+	checkArgumentCount('runAll', arguments.length, 3);
 	checkOptions(options, ['ahead', 'ignoreErrors']);
 	const { ahead, ignoreErrors = false } = options;
 	if (!Array.isArray(jobs))

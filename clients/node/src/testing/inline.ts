@@ -140,7 +140,7 @@ class InlineRunner implements JobWriter {
 		await this.#writeUpdates(run);
 		await this.queryValue('SAVEPOINT jobq_complete');
 		try {
-			await completeInTransaction(query, run, result, this.#log);
+			await completeInTransaction(this.#db, query, run, result, this.#log);
 		} catch (error) {
 			if (!(error instanceof Discard)) throw error;
 			await this.queryValue('ROLLBACK TO jobq_complete');
@@ -156,6 +156,8 @@ class InlineRunner implements JobWriter {
 			if (coolDown) await this.#execute(coolDown);
 			const reason = error.reason ? joinTruncated([error.reason]) : null;
 			await this.#finish(run, RELEASE_SQL, [error.delay, reason]);
+		} else if (run.settle(true, error) === 'cancelled') {
+			await this.#finish(run, FAIL_SQL, ['cancelled', null, 'true']);
 		} else {
 			if (!(error instanceof RetryIn || error instanceof Discard)) this.errors.push(error);
 			await this.#fail(run, error);

@@ -35,6 +35,16 @@ interface JoinedJob {
 const mustRunAlone = (run: ChunkMember) =>
 	run.attempt === 3 || (run.attempt > 1 && run.attempt >= run.maxAttempts);
 
+// Returns the value of an element from Promise.allSettled(), or throws its reason. Anything else is
+// returned unchanged.
+function unwrapSettled(outcome: MaybeObject): unknown {
+	if (outcome?.status !== 'fulfilled' && outcome?.status !== 'rejected') return outcome;
+	const field = outcome.status === 'fulfilled' ? 'value' : 'reason';
+	if (!(field in outcome) || Object.keys(outcome).length !== 2) return outcome;
+	if (field === 'reason') throw outcome.reason;
+	return outcome.value;
+}
+
 // Picks one job's outcome from a bulk handler's return value, and throws it if it is an error.
 function outcomeAt(outcomes: unknown, position: number, count: number): unknown {
 	if (outcomes === undefined) return undefined;
@@ -43,7 +53,7 @@ function outcomeAt(outcomes: unknown, position: number, count: number): unknown 
 			`a bulk handler must return nothing or an array of ${count} outcomes, one per job`,
 		);
 	}
-	const outcome = outcomes[position] as MaybeObject;
+	const outcome = unwrapSettled(outcomes[position] as MaybeObject) as MaybeObject;
 	if (isError(outcome) || typeof outcome?.stack === 'string') throw outcome;
 	return outcome;
 }

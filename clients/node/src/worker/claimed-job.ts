@@ -4,6 +4,7 @@ import {
 	RawPayload,
 	CRASH_USES_ATTEMPT,
 	HAS_FINISHED_WAITS,
+	IS_BATCH_MEMBER,
 	IS_CHILD,
 	type ClaimRow,
 } from '../db/dequeue';
@@ -36,6 +37,7 @@ export class JobRun extends Lifecycle {
 	readonly priority: number;
 	readonly crashUsesAttempt: boolean;
 	readonly isChild: boolean;
+	readonly isBatchMember: boolean;
 	readonly hasFinishedWaits: boolean; // earlier runs have received a signal or a timeout
 	slots!: QueueSlots<JobRun>; // set by Claimer; may represent a queue pattern such as "mail*"
 	leaseExpiresAt: number; // local estimate, in performance.now() time
@@ -87,6 +89,7 @@ export class JobRun extends Lifecycle {
 		this.#enqueuedAt = row[13];
 		this.crashUsesAttempt = (row[15] & CRASH_USES_ATTEMPT) !== 0;
 		this.isChild = (row[15] & IS_CHILD) !== 0;
+		this.isBatchMember = (row[15] & IS_BATCH_MEMBER) !== 0;
 		this.hasFinishedWaits = (row[15] & HAS_FINISHED_WAITS) !== 0;
 		this.leaseExpiresAt = claimedAt + this.leaseDuration;
 	}

@@ -3,6 +3,7 @@
 import type { MaybeObject } from '../db/types';
 import type { Registration } from '../job/handlers';
 import type { JobRun } from './claimed-job';
+import { matchesQueue } from './slots';
 
 // Returns whether this is a dead-letter job, whose jobq_origin header refers to another job in
 // another queue. A redriven job has that header too, but it refers to the job itself.
@@ -42,6 +43,17 @@ export class HandlerRegistry<Entry extends { name: string; queue: string } = Reg
 			return queueHandlers?.size === 1
 				? [...queueHandlers.values()][0]
 				: queueHandlers?.get('*');
-		return this.get(run.name) ?? queueHandlers?.get('*') ?? this.get('*');
+		return (run.name === '*' ? undefined : this.get(run.name)) ?? this.#catchAll(run.queue);
+	}
+
+	// Returns the '*' handler for this very queue, or else for the longest pattern that matches it.
+	#catchAll(queue: string): Entry | undefined {
+		let best = this.get('*', queue);
+		if (best) return best;
+		for (const [pattern, byName] of this.#byQueue) {
+			const isLonger = pattern.length > (best?.queue.length ?? 0);
+			if (isLonger && matchesQueue(pattern, queue)) best = byName.get('*') ?? best;
+		}
+		return best;
 	}
 }

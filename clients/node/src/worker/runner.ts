@@ -321,8 +321,8 @@ export class JobRunner {
 	#onHandlerSettled(run: JobRun, failed: boolean, value: unknown): void {
 		const { chunk } = run;
 		if (chunk === null) {
-			// The server may yet reject a child job's result, which would fail the job.
-			const mayFail = run.isChild && value !== undefined;
+			// The server may yet reject the result, which would fail a child job or batch member.
+			const mayFail = (run.isChild || run.isBatchMember) && value !== undefined;
 			this.#advanceSlot(run, this.#recordOutcome(run, failed, value) && !mayFail);
 			return;
 		}

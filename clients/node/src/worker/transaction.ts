@@ -226,7 +226,7 @@ class JobTransaction implements JobWriter {
 			// would turn the COMMIT into a rollback.
 			await this.#inTurn(async () => {
 				if (isDeferred) this.#checkOpen(run);
-				else await completeInTransaction(query, run, result, this.#log);
+				else await completeInTransaction(this.#db, query, run, result, this.#log);
 				this.#open = false;
 			});
 			return isDeferred ? 'deferred' : 'completed';

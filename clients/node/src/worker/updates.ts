@@ -4,9 +4,7 @@
 // outage, they accumulate in a bounded buffer.
 
 import { setTimeout, clearTimeout } from 'timers';
-import type { WorkerLog } from '../client/logger';
-import { describeError } from '../db/hints';
-import * as json from '../db/json';
+import { serializeReadable } from '../job/readable';
 import type { JobRun } from './claimed-job';
 import type { Operation } from './operations';
 
@@ -52,7 +50,7 @@ export const batchBySize = (updates: BufferedUpdate[]) =>
 export function takeLog(run: JobRun): BufferedUpdate[] {
 	const buffer = run.updates;
 	if (buffer === null) return [];
-	const parts = splitBySize(buffer.lines.splice(0), (line) => line.length, MAX_UPDATE_CHARS);
+	const parts = splitBySize(buffer.takeLines(), (line) => line.length, MAX_UPDATE_CHARS);
 	const updates = parts.map((part) => logUpdate(run, part, (buffer.seq += part.length)));
 	if (buffer.cost !== null) updates.push({ action: 'update', run, cost: buffer.cost });
 	buffer.cost = null;
@@ -60,31 +58,24 @@ export function takeLog(run: JobRun): BufferedUpdate[] {
 }
 
 // Like takeLog(), but for the progress.
-function takeProgress(run: JobRun, log: WorkerLog): Operation[] {
+function takeProgress(run: JobRun): Operation[] {
 	const buffer = run.updates;
 	if (!buffer?.progress) return [];
 	const { value } = buffer.progress;
 	buffer.progress = null;
 	buffer.nextProgressAt = performance.now() + PROGRESS_INTERVAL_MS;
-	try {
-		return [{ action: 'progress', run, value: json.stringify(value) }];
-	} catch (error) {
-		log.job('info', run, `could not store its progress: ${describeError(error)}`);
-		return [];
-	}
+	return [{ action: 'progress', run, value: serializeReadable(value) }];
 }
 
 // Tracks the jobs that have buffered updates, and decides when to flush them.
 export class UpdateScheduler {
 	isDue = false;
 	#runs = new Set<JobRun>();
-	#log;
 	#onDue;
 	#timer?: NodeJS.Timeout; // active for FLUSH_INTERVAL_MS after each periodic flush
 
 	// onDue() is called when it is time for takeDue().
-	constructor(log: WorkerLog, onDue: () => void) {
-		this.#log = log;
+	constructor(onDue: () => void) {
 		this.#onDue = onDue;
 	}
 
@@ -106,7 +97,7 @@ export class UpdateScheduler {
 		if (updates === null) return [];
 		const operations: Operation[] = run.lockedByTx ? [] : takeLog(run);
 		if (withProgress && !run.finishingInTx && !run.isOver) {
-			operations.push(...takeProgress(run, this.#log));
+			operations.push(...takeProgress(run));
 		}
 		if (updates.isEmpty || run.isOver) this.#runs.delete(run);
 		return operations;

@@ -10,8 +10,9 @@ import * as path from 'path';
 import { fileURLToPath } from 'url';
 import { serialize, deserialize } from 'v8';
 import * as json from '../../db/json';
+import { UnstorableValue } from '../../db/storable';
 import type { MaybeObject, Resolvers, Unchecked } from '../../db/types';
-import { throwInvalid } from '../../db/values';
+import { checkSingleArgument, throwInvalid } from '../../db/values';
 import type { HandlerFunction } from '../../job/handlers';
 import type { Job, AbortReason } from '../../job/job';
 import { Snooze, WorkflowError } from '../../job/outcomes';
@@ -58,7 +59,7 @@ function deserializeResult(result: SerializedResult | null): unknown {
 	if (result === null) return undefined;
 	return 'text' in result
 		? json.parse(result.text)
-		: unserializableValue(new Error(result.error));
+		: unserializableValue(new UnstorableValue(result.reason, result.error));
 }
 
 const internals = (job: Job) => (job as RunningJob)[INTERNALS];
@@ -406,7 +407,9 @@ class ProcessPool {
  */
 export function inSubprocess(
 	file: string | { href: string },
-): (payload: unknown, job: Job) => Unchecked {
+): (payload: unknown, job: Job) => Unchecked;
+export function inSubprocess(file: string | { href: string }, ...extra: unknown[]): ProcessHandler {
+	checkSingleArgument('inSubprocess', extra);
 	const location = typeof file === 'string' ? file : file?.href;
 	if (!location)
 		throwInvalid(file, 'the argument of inSubprocess()', "a module's path or file URL");
