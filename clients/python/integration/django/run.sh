@@ -8,35 +8,19 @@ set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
-. scripts/lib/packages.sh
+. clients/python/integration/django/install.sh
 
 project=clients/python/integration/django
-requirements=$project/requirements.txt
-
-# fill DIRECTORY COMMAND...: creates a Python environment with COMMAND, and installs Django in it.
-fill()
-{
-	"${@:2}" "$1" && "$1/bin/python" -m pip install --no-input -r $requirements
-}
-
-# install NAME COMMAND...: creates the environment unless it is cached, and sets $python to its
-# interpreter.
-install()
-{
-	python=$CLIENTS_DIR/$1/env/bin/python
-	install_once "$CLIENTS_DIR/$1" "$("$PYTHON" -VV && cat $requirements)" \
-		fill "$CLIENTS_DIR/$1/env" "${@:2}" || exit 1
-}
 
 manage()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$python" -B $project/manage.py "$@"
+	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$django_python" -B $project/manage.py "$@"
 }
 
 # -P prevents Python from importing the extension's jobq.so from the working directory.
 run_pytest()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/$project "$python" -BP -m pytest \
+	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/$project "$django_python" -BP -m pytest \
 		-q -W error -p no:cacheprovider --ds shop.settings "$@"
 }
 
@@ -55,7 +39,7 @@ test_in_parallel()
 jobq_start fsync=off jobq.test=on
 jobq_sql 'CREATE ROLE developer LOGIN CREATEDB; CREATE ROLE support ROLE developer' || exit 1
 
-install django "$PYTHON" -m venv
+install_django django "$PYTHON" -m venv
 check 'manage.py test' manage test shop --noinput --exclude-tag slow
 check 'manage.py test drops its database' nothing_is_left
 check 'pytest-django, without migrations' run_pytest --no-migrations $project/with_pytest.py
@@ -63,7 +47,7 @@ check 'pytest-django drops its database' nothing_is_left
 test_in_parallel
 
 if [[ $(manage --version) = 5.* ]] && command -v micromamba >/dev/null; then
-	install django-6 micromamba create --yes --channel conda-forge python=3.12 pip --prefix
+	install_django django-6 micromamba create --yes --channel conda-forge python=3.12 pip --prefix
 	test_in_parallel
 elif [[ $(manage --version) = 5.* ]]; then
 	echo '# Django 6 is skipped: it needs Python 3.12, or micromamba to install that'
