@@ -308,6 +308,13 @@ list_missing()
 				need npm command -v npm
 				need procps command -v pgrep
 				;;
+			releases)
+				need_build
+				need git command -v git
+				need_module venv ensurepip
+				need npm command -v npm
+				need_go
+				;;
 			git) need git command -v git ;;
 			dist)
 				need_server

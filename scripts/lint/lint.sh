@@ -171,6 +171,7 @@ for module in clients/go clients/go/test test/docs/prelude tools/run; do
 	check "Go in $module (golangci-lint)" lint_go $module
 done
 check 'Go in examples/workers (golangci-lint)' lint_go clients/go examples/workers/worker.go
+check 'Go in test/releases (golangci-lint)' lint_go clients/go test/releases/programs/workflow.go
 check 'Go format outside modules (gofmt)' diff /dev/null <(gofmt -s -l bench scripts tools/web 2>&1)
 check 'GitHub workflows (actionlint)' lint_workflows
 check 'Docker build context' image_files
