@@ -300,7 +300,6 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 Datum
 jobq_clock_time(PG_FUNCTION_ARGS)
 {
-	if (jobq_test)
-		(void) check_call_allowed("clock", CALL_READS); /* loads the test clock offset */
+	(void) check_call_allowed("clock", CALL_READS); /* also loads the test clock offset */
 	PG_RETURN_TIMESTAMPTZ(clock_now());
 }

@@ -51,8 +51,8 @@ extern char *function_signature(Oid function);
 extern void function_check_owner(Oid function, Oid role);
 
 /*
- * Like PG_ARGISNULL(), but also true for an argument that the SQL function doesn't have yet, because
- * the extension has not been updated. All the arg_ functions treat such an argument as NULL.
+ * Like PG_ARGISNULL(), but also true for an argument that the SQL function lacks until the
+ * extension is updated. All the arg_ functions treat such an argument as NULL.
  */
 static inline bool
 arg_is_null(FunctionCallInfo fcinfo, int argno)

@@ -24,11 +24,13 @@ SAMPLES = {
     "uuid": "00000000-0000-0000-0000-000000000000",
 }
 
+# discard_outbox() is plain SQL. It never calls the library, and works as it did in the old release.
 PUBLIC_FUNCTIONS = """
     SELECT proname, prokind, ARRAY(
         SELECT format_type(type, NULL) FROM unnest(proargtypes::oid[]) type
         LIMIT pronargs - pronargdefaults)
-    FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace AND NOT starts_with(proname, '_')"""
+    FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace AND NOT starts_with(proname, '_')
+        AND 'discard_outbox' <> proname"""
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ BEGIN
 		NOT IN ('827492a384a39aa701c66a1a6eeebf292e14567780d9f0d18d475f2fba1eab82', -- e477849d
 			'19d5332ee97b412f37729cf0e69aa81a8dd6d8d07f02084d68d35523671909fa') -- 3315aad4
 	THEN
-		RAISE EXCEPTION 'cannot update extension "jobq" because it was created by an unreleased build'
+		RAISE EXCEPTION 'cannot update extension "jobq" from an unreleased build'
 			USING ERRCODE = 'object_not_in_prerequisite_state',
 				DETAIL = 'Version 1.0.0-rc1 can be updated only if it came from commit e477849d or '
 					'3315aad4. Nothing has been changed.',
@@ -70,7 +70,8 @@ $$;
 -- Tables
 --
 
-CREATE OR REPLACE FUNCTION jobq_internal.prepare_for_failover(o jobq.outbox, is_resend boolean) RETURNS void
+CREATE OR REPLACE FUNCTION jobq_internal.prepare_for_failover(o jobq.outbox, is_resend boolean)
+	RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -312,7 +313,8 @@ BEGIN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAULT 'jobq_outbox')
+CREATE OR REPLACE FUNCTION jobq.receive_outbox(connection text, role text,
+	name text DEFAULT 'jobq_outbox')
 	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE

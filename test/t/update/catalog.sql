@@ -16,7 +16,8 @@ UNION ALL
 SELECT concat_ws(' ', 'column', c.oid::regclass, a.attnum, a.attname,
 	format_type(a.atttypid, a.atttypmod), a.attcollation::regcollation, a.attnotnull,
 	a.attidentity, a.attgenerated, a.attstorage, a.attcompression, a.attstattarget,
-	CASE c.relkind WHEN 'r' THEN a.attoptions END, a.attacl, pg_get_expr(d.adbin, d.adrelid))
+	ARRAY(SELECT o FROM unnest(a.attoptions) o WHERE starts_with(o, 'n_distinct')), a.attacl,
+	pg_get_expr(d.adbin, d.adrelid))
 FROM relation c
 	JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
 	LEFT JOIN pg_attrdef d ON d.adrelid = c.oid AND d.adnum = a.attnum
