@@ -212,7 +212,7 @@ BEGIN
 			USING ERRCODE = 'feature_not_supported',
 				HINT = 'Use the "after" argument, or enqueue the jobs directly on the jobq server.';
 	END IF;
-	IF on_conflict = 'skip' THEN
+	IF on_conflict IN ('skip', 'error') THEN
 		RAISE EXCEPTION 'an outbox cannot check whether a unique key is in use'
 			USING ERRCODE = 'feature_not_supported', HINT = 'Use on_conflict => ''keep''.';
 	END IF;

@@ -267,7 +267,7 @@ enqueue_unique(const JobTemplate *tmpl, JobInput *input)
 					 errhint("Try again after the other transaction commits or rolls back.")));
 	}
 	if (tmpl->unique_for > 0 && result != ENQUEUE_DUPLICATE)
-		unique_key_reserve(&state.unique, input->unique_key, input->id, tmpl->now,
+		unique_key_reserve(&state.unique, input->unique_key, input->id, tmpl->name, tmpl->now,
 						   tmpl->unique_for);
 	unique_key_end(&state.unique);
 	transition_end(&state.tables);

@@ -18,6 +18,7 @@
 
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "utils/builtins.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
@@ -143,7 +144,8 @@ unique_key_next_in_range(UniqueKeyContext *ctx, const text *from, const text *to
  * owns or has reserved it. If ctx->wait is false and the answer depends on an in-progress
  * transaction, return false and set *owner_id to 0.
  *
- * Also sets ctx->owner. If no live job owns the key, sets ctx->conflicts too.
+ * Also sets ctx->owner, and ctx->owner_name unless *owner_id is 0. If no live job owns the key, sets
+ * ctx->conflicts too.
  */
 bool
 unique_key_is_free(UniqueKeyContext *ctx, const text *key, int64 *owner_id)
@@ -155,14 +157,22 @@ unique_key_is_free(UniqueKeyContext *ctx, const text *key, int64 *owner_id)
 	if (state != UNIQUE_KEY_TAKEN)
 		ctx->owner.job_id = 0;
 	*owner_id = ctx->owner.job_id;
+	ctx->owner_name = ctx->owner.name;
 	if (state != UNIQUE_KEY_FREE)
 		return false;
 	(void) unique_key_find_conflicts(ctx, key);
 	group = ctx->conflicts.dead_job_id != 0 ? slot_text(ctx->dead_row, Anum_dead_letter_group_key)
 											: NULL;
-	*owner_id = group && group_lease_is_blocked_by(ctx->queue, group, ctx->conflicts.dead_job_id)
-					? ctx->conflicts.dead_job_id
-					: ctx->conflicts.reservation.job_id;
+	if (group && group_lease_is_blocked_by(ctx->queue, group, ctx->conflicts.dead_job_id))
+	{
+		text *name = slot_text(ctx->dead_row, Anum_dead_letter_name);
+
+		*owner_id = ctx->conflicts.dead_job_id;
+		ctx->owner_name = name ? text_to_cstring(name) : "";
+		return false;
+	}
+	*owner_id = ctx->conflicts.reservation.job_id;
+	ctx->owner_name = ctx->conflicts.reservation.name;
 	return *owner_id == 0;
 }
 
@@ -254,8 +264,8 @@ unique_key_reserved_until(const UniqueKeyContext *ctx, int64 job_id)
  * key's index entry, and must have looked up the conflicts after acquiring it.
  */
 void
-unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id, TimestampTz now,
-				   int64 duration_usecs)
+unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id, const text *name,
+				   TimestampTz now, int64 duration_usecs)
 {
 	const UniqueWindow *reservation = &ctx->conflicts.reservation;
 	TimestampTz since = unique_key_reserved_until(ctx, job_id);
@@ -266,6 +276,6 @@ unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id, Timesta
 	if (ctx->has_reservations)
 		store_unique_windows_delete(ctx->unique_window, ctx->queue->id, key,
 									reservation->job_id == job_id ? 0 : reservation->job_id, true);
-	store_unique_window_insert(ctx->unique_window, ctx->queue->id, key, job_id, since, until);
+	store_unique_window_insert(ctx->unique_window, ctx->queue->id, key, job_id, name, since, until);
 	scheduler_request_task(TASK_DELETE_EXPIRED_UNIQUE_KEYS, until);
 }

@@ -34,6 +34,7 @@ typedef struct UniqueKeyContext
 
 	/* Results of the last lookup */
 	UniqueKeyOwner owner; /* job_id is 0 if the key has no live owner */
+	const char *owner_name; /* name of the job that has or reserved the key; empty if none */
 	UniqueKeyConflicts conflicts;
 	TupleTableSlot *dead_row;
 	TupleTableSlot *outgoing_row;
@@ -70,6 +71,6 @@ extern bool unique_key_must_wait(const UniqueKeyContext *ctx, const text *group_
 extern bool unique_key_insert_owner(UniqueKeyContext *ctx, TupleTableSlot *row);
 extern TimestampTz unique_key_reserved_until(const UniqueKeyContext *ctx, int64 job_id);
 extern void unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id,
-							   TimestampTz now, int64 duration_usecs);
+							   const text *name, TimestampTz now, int64 duration_usecs);
 
 #endif

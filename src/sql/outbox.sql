@@ -54,8 +54,8 @@ Columns:
 - error: Why the job was rejected, if it was, with any hint on a second line. Its payload is kept
   for retry_outbox().
 
-If a job reserved its key with unique_for, the row also retains its unique_key and unique_for
-options.';
+If a job reserved its key with unique_for, the row also retains its name, unique_key and
+unique_for options.';
 
 -- Raise 23000 if the job would overtake a rejected job with the same group or unique key.
 CREATE FUNCTION jobq_internal.check_received_order(o jobq.outbox, sender_role text) RETURNS void
@@ -102,7 +102,7 @@ AS $$
 DECLARE
 	own_role text := current_setting('role');
 	sender_role text := (SELECT s.role FROM jobq_internal.outbox_sender s WHERE s.name = o.sender);
-	on_conflict text := coalesce(nullif(o.options ->> 'on_conflict', 'error'), 'keep');
+	on_conflict text := coalesce(o.options ->> 'on_conflict', 'keep');
 	has_window boolean := o.options ?& '{unique_key,unique_for}' AND on_conflict = 'keep';
 	unique_for interval;
 	after bigint[];
@@ -132,6 +132,8 @@ BEGIN
 					WHERE s.role = sender_role)
 			ORDER BY w.enqueued_at DESC LIMIT 1) w
 		WHERE w.enqueued_at + (w.options ->> 'unique_for')::interval > o.enqueued_at
+			-- A job with another name is not a duplicate, so leave it to enqueue().
+			AND (w.options ->> 'name' <> o.options ->> 'name') IS NOT TRUE
 			-- A reservation that has gone before its time was released by deleting its job.
 			AND (w.enqueued_at + (w.options ->> 'unique_for')::interval <= clock_timestamp()
 				OR EXISTS (
@@ -172,8 +174,8 @@ BEGIN
 			ELSE '{}' END);
 	PERFORM set_config('role', own_role, true);
 	o.options := (
-		SELECT jsonb_build_object('unique_key', j.unique_key,
-			'unique_for', o.options -> 'unique_for')
+		SELECT jsonb_strip_nulls(jsonb_build_object('unique_key', j.unique_key,
+			'unique_for', o.options -> 'unique_for', 'name', j.name))
 		FROM jobq_internal.job j WHERE has_window AND j.id = o.job_id AND j.created >= began);
 	SELECT NULL, NULL, NULL INTO o.payload, o.headers, o.error;
 	RETURN o;

@@ -26,6 +26,17 @@
 
 #include "store/store.h"
 
+/* Copy a job name column into a buffer of JOBQ_MAX_NAME + 1 bytes. NULL becomes an empty string. */
+static void
+read_name(TupleTableSlot *slot, int column, char *buffer)
+{
+	text *name = slot_text(slot, column);
+
+	buffer[0] = '\0';
+	if (name)
+		text_to_cstring_buffer(name, buffer, JOBQ_MAX_NAME + 1);
+}
+
 static void
 read_key_owner(TupleTableSlot *slot, UniqueKeyOwner *owner)
 {
@@ -37,6 +48,7 @@ read_key_owner(TupleTableSlot *slot, UniqueKeyOwner *owner)
 	owner->expires = expires_isnull ? DT_NOEND : DatumGetTimestampTz(expires);
 	owner->batch = isnull ? 0 : DatumGetInt64(batch);
 	owner->job_id = DatumGetInt64(slot_value(slot, Anum_job_id));
+	read_name(slot, Anum_job_name, owner->name);
 }
 
 /*
@@ -221,8 +233,11 @@ store_unique_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, 
 
 		if (DatumGetTimestampTz(slot_value(scan.slot, Anum_unique_window_since)) <= now &&
 			now < until)
-			row = (UniqueWindow){DatumGetInt64(slot_value(scan.slot, Anum_unique_window_job_id)),
-								 until};
+		{
+			row.job_id = DatumGetInt64(slot_value(scan.slot, Anum_unique_window_job_id));
+			row.until = until;
+			read_name(scan.slot, Anum_unique_window_name, row.name);
+		}
 	}
 	store_scan_end(&scan);
 	return row;
@@ -252,7 +267,7 @@ store_unique_windows_delete(StoreTable *window, int32 queue_id, const text *key,
 
 void
 store_unique_window_insert(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
-						   TimestampTz since, TimestampTz until)
+						   const text *name, TimestampTz since, TimestampTz until)
 {
 	TupleTableSlot *slot = store_insert_slot(window, 0);
 
@@ -261,5 +276,7 @@ store_unique_window_insert(StoreTable *window, int32 queue_id, const text *key, 
 	slot_set(slot, Anum_unique_window_job_id, Int64GetDatum(job_id));
 	slot_set(slot, Anum_unique_window_since, TimestampTzGetDatum(since));
 	slot_set(slot, Anum_unique_window_until, TimestampTzGetDatum(until));
+	if (name)
+		slot_set(slot, Anum_unique_window_name, PointerGetDatum(name));
 	store_insert(window, &slot, 1);
 }

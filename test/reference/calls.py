@@ -166,6 +166,8 @@ def enqueue_arguments(d):
     a |= given(unique_key=d.key(), delay=d.maybe("delays", 30, 5, 10))
     if lifetime := d.maybe("expiry", 35, 5, 10, 25):
         a["expires_in"] = a.get("delay", 0) + lifetime
+    if "unique_key" in a:
+        a |= given(name=d.maybe(None, 45, "n", "n", "m"))
     if d.maybe("settings", 30, True):
         a |= given(name="n", group_lease=10 if "group_key" in a else None)
     if "delay" in a and d.maybe("variants", 30, True):

@@ -195,6 +195,7 @@ class Reservation:
     job: str
     start: float
     end: float
+    name: str | None
 
 
 class Model:
@@ -614,6 +615,7 @@ class Model:
         refuse_if(on_conflict == "replace" and (after or batch or batch_open))
         refuse_if(callback and (self.state(callback) != "pending" or self.waits_for(after, batch)))
         refuse_if(callback and (not callback.is_callback or self.is_overdue(callback)))
+        refuse_if(self.is_for_another_name(queue, unique_key, content.name), "22023")
         if on_conflict != "replace" and other:
             refuse_if(on_conflict == "error", "42710")
             refuse_if(on_conflict == "keep" and callback and other not in callback.members)
@@ -656,6 +658,15 @@ class Model:
         if self.is_busy(queue, key) and not self.is_overdue(holder):
             return holder.id
         return reservation and reservation.job
+
+    def is_for_another_name(self, queue, key, name):
+        """Returns whether the key is busy or reserved for a job with a different name (rule 8)."""
+        holder, reservation = self.holder(queue, key), self.reservation(queue, key)
+        if self.is_busy(queue, key) and not self.is_overdue(holder):
+            other = holder.content.name
+        else:
+            other = reservation and reservation.name
+        return bool(name and other and name != other)
 
     def take_key(self, holder, content, max_delay):
         """Updates the key's owner in place and returns it, or else frees the key (rule 10)."""

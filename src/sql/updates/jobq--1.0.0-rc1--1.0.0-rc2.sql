@@ -110,6 +110,9 @@ BEGIN
 END
 $do$;
 
+ALTER TABLE jobq_internal.unique_window ADD name text COLLATE "C";
+ALTER TABLE jobq_internal.unique_window ALTER name SET STATISTICS 0;
+
 --
 -- Functions and views
 --
@@ -170,7 +173,7 @@ AS $$
 DECLARE
 	own_role text := current_setting('role');
 	sender_role text := (SELECT s.role FROM jobq_internal.outbox_sender s WHERE s.name = o.sender);
-	on_conflict text := coalesce(nullif(o.options ->> 'on_conflict', 'error'), 'keep');
+	on_conflict text := coalesce(o.options ->> 'on_conflict', 'keep');
 	has_window boolean := o.options ?& '{unique_key,unique_for}' AND on_conflict = 'keep';
 	unique_for interval;
 	after bigint[];
@@ -200,6 +203,8 @@ BEGIN
 					WHERE s.role = sender_role)
 			ORDER BY w.enqueued_at DESC LIMIT 1) w
 		WHERE w.enqueued_at + (w.options ->> 'unique_for')::interval > o.enqueued_at
+			-- A job with another name is not a duplicate, so leave it to enqueue().
+			AND (w.options ->> 'name' <> o.options ->> 'name') IS NOT TRUE
 			-- A reservation that has gone before its time was released by deleting its job.
 			AND (w.enqueued_at + (w.options ->> 'unique_for')::interval <= clock_timestamp()
 				OR EXISTS (
@@ -240,8 +245,8 @@ BEGIN
 			ELSE '{}' END);
 	PERFORM set_config('role', own_role, true);
 	o.options := (
-		SELECT jsonb_build_object('unique_key', j.unique_key,
-			'unique_for', o.options -> 'unique_for')
+		SELECT jsonb_strip_nulls(jsonb_build_object('unique_key', j.unique_key,
+			'unique_for', o.options -> 'unique_for', 'name', j.name))
 		FROM jobq_internal.job j WHERE has_window AND j.id = o.job_id AND j.created >= began);
 	SELECT NULL, NULL, NULL INTO o.payload, o.headers, o.error;
 	RETURN o;
@@ -1356,8 +1361,8 @@ Columns:
 - error: Why the job was rejected, if it was, with any hint on a second line. Its payload is kept
   for retry_outbox().
 
-If a job reserved its key with unique_for, the row also retains its unique_key and unique_for
-options.';
+If a job reserved its key with unique_for, the row also retains its name, unique_key and
+unique_for options.';
 
 COMMENT ON FUNCTION jobq_internal.prepare_for_failover IS
 'Internal: ensures that a failover either keeps a received job, or is reported by problems().';
@@ -1391,5 +1396,9 @@ counters below, NULL means false or 0.
 - dependent: Enqueued with `after` or by open_batch().
 - was_dead: The job was previously marked dead.
 - unstarted: The job left its last lease without having started, as far as we can tell.';
+
+COMMENT ON TABLE jobq_internal.unique_window IS
+'Unique key reservations made by unique_for. A key has at most two: the current reservation and the
+one that follows it. name is the job''s name, if known.';
 
 DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;
