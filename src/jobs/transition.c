@@ -640,6 +640,55 @@ add_dead_letter(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int at
 }
 
 /*
+ * Move a job to the dead letters with its steps and failures, and notify everything that waits for
+ * it. "lease" is the lease from the last attempt, or NULL.
+ */
+static void
+mark_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
+		  const char *reason, const text *error, const LostLease *lease, bool outdated)
+{
+	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
+	QueueInfo *target = NULL;
+	RetainedStepData steps;
+
+	/* Delete the row first, since that refreshes the slot if a user has updated it manually. */
+	(void) delete_job_row(tables, job, 0);
+	outcome_record_finished_job(queue, job, tables->now, OUTCOME_DEAD, NULL, error);
+	/* Make any new failure row visible, so that it is moved into the dead letter. */
+	CommandCounterIncrement();
+	steps = steps_remove(queue, job_id, 0, 0, STEPS_KEEP_ALL);
+	add_dead_letter(tables, queue, job, attempt->number, reason, error, &steps, lease, outdated);
+	xact_record_dead_job(queue, job_id);
+	event_emit_attempt_end(queue, EVENT_DEAD, job, attempt->number,
+						   attempt_duration(tables, attempt), error, NULL);
+	wake_record_finished_job(job_id);
+	if (queue->dead_letter_queue != 0)
+		target = queue_by_id(queue->dead_letter_queue);
+	if (target)
+		enqueue_to_dead_letter_queue(
+			tables, target, job,
+			&(DeadJobOrigin){queue->name, job_id, attempt->number, reason, error, tables->now});
+}
+
+/*
+ * End a waiting job whose TTL has passed. "attempts" is the number of attempts so far.
+ *
+ * A job that has saved a step has done part of its work, and someone has to finish or undo it. So
+ * it is marked dead, which keeps its steps, and outdated, so that a bulk redrive doesn't run it.
+ */
+void
+transition_expire(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int32 attempts)
+{
+	JobAttempt attempt = {.number = attempts};
+
+	if (steps_exist(queue, DatumGetInt64(slot_value(job, Anum_job_id))))
+		mark_dead(tables, queue, job, &attempt, "expired",
+				  cstring_to_text("the workflow's TTL passed after it had saved a step"), NULL, true);
+	else
+		(void) transition_finish(tables, queue, job, OUTCOME_EXPIRED, &attempt);
+}
+
+/*
  * Decide whether the worker may still complete the job after this attempt is recorded as failed. We
  * allow that only if the failure was a lease expiry. In an ordered group, the job must also keep
  * its position; otherwise it could complete after the next job had started.
@@ -710,8 +759,6 @@ transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const 
 	LostLease lost = {allow_late_completion ? attempt->token : 0, attempt->leased_at,
 					  attempt->worker};
 	const LostLease *lease = attempt->token != 0 ? &lost : NULL;
-	QueueInfo *target = NULL;
-	RetainedStepData steps;
 
 	if (!failure->crashed)
 		store_job_set_crashes(tables->job, job, 0, 0);
@@ -741,22 +788,6 @@ transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const 
 		return FAIL_RETRY;
 	}
 
-	/* Delete the row first, since that refreshes the slot if a user has updated it manually. */
-	(void) delete_job_row(tables, job, 0);
-	outcome_record_finished_job(queue, job, tables->now, OUTCOME_DEAD, NULL, error);
-	/* Make the failure inserted above visible, so that it is moved into the dead letter. */
-	CommandCounterIncrement();
-	steps = steps_remove(queue, job_id, 0, 0, STEPS_KEEP_ALL);
-	add_dead_letter(tables, queue, job, attempt->number, reason, error, &steps, lease, ttl_expired);
-	xact_record_dead_job(queue, job_id);
-	event_emit_attempt_end(queue, EVENT_DEAD, job, attempt->number,
-						   attempt_duration(tables, attempt), error, NULL);
-	wake_record_finished_job(job_id);
-	if (queue->dead_letter_queue != 0)
-		target = queue_by_id(queue->dead_letter_queue);
-	if (target)
-		enqueue_to_dead_letter_queue(
-			tables, target, job,
-			&(DeadJobOrigin){queue->name, job_id, attempt->number, reason, error, tables->now});
+	mark_dead(tables, queue, job, attempt, reason, error, lease, ttl_expired);
 	return ttl_expired ? FAIL_EXPIRED : FAIL_DEAD;
 }

@@ -118,15 +118,13 @@ finish_expired_jobs(ExpiredJobBatch *batch)
 	for (int i = 0; i < batch->njobs; i++)
 	{
 		ExpiredJob *expired = &batch->jobs[i];
-		JobAttempt attempt = {.number = expired->attempt};
 		TupleTableSlot *job;
 
 		CHECK_FOR_INTERRUPTS();
 		task_set_current_item(expired->job_id);
 		job = transition_read_job(&batch->tables, snapshot, expired->job_id, &expired->tid);
 		if (job)
-			(void) transition_finish(&batch->tables, queue_by_id(expired->queue_id), job,
-									 OUTCOME_EXPIRED, &attempt);
+			transition_expire(&batch->tables, queue_by_id(expired->queue_id), job, expired->attempt);
 		task_set_current_item(0);
 	}
 	store_release_snapshot(snapshot);

@@ -34,7 +34,7 @@ and last_error describe the last attempt. Other columns not described here hold 
 enqueue().';
 COMMENT ON COLUMN jobq.dead_letters.reason IS
 '- max_attempts: The last attempt failed or timed out.
-- expired: The job would have expired before its next attempt.
+- expired: The job would have expired before its next attempt, or expired after saving a step.
 - rejected: The worker called fail() with `retry => false`.
 - crashed: The job crashed five times in a row.
 - lease_expired: The last attempt crashed, and on_crash counts that as a failure.

@@ -360,6 +360,15 @@ class Model:
             report = self.make_job(queue, content, origin=job.id, first_turn=False)
             self.let_wait(report, self.now)
 
+    def expire(self, job):
+        """Ends a waiting job whose TTL has elapsed. A started workflow dies instead (rule 5)."""
+        if job.steps:
+            job.error = None
+            self.die(job)
+            self.outdate(job)
+        else:
+            self.finish(job, "expired")
+
     def backoff(self, job, n):
         """Returns the retry delay after the nth failure (rule 6)."""
         queue = self.queues[job.queue]
@@ -465,8 +474,10 @@ class Model:
         return "expire" if job.expires <= self.now else None
 
     def apply_effect(self, job, effect):
-        if effect in ("cancel", "expire"):
-            self.finish(job, "cancelled" if effect == "cancel" else "expired")
+        if effect == "cancel":
+            self.finish(job, "cancelled")
+        elif effect == "expire":
+            self.expire(job)
         else:
             self.let_wait(job, job.not_before if effect == "resolve" else self.now)
 
@@ -492,8 +503,8 @@ class Model:
             alive = lease.extended_late and not (lease.group and lease.has_completed)
             self.lose(lease, timed_out=lease.until == lease.deadline and alive)
         for job in self.having(*WAITING):
-            if job.expires <= self.now and seen.get(job.id) == "expired":
-                self.finish(job, "expired")
+            if job.expires <= self.now and seen.get(job.id) in ("expired", "dead", None):
+                self.expire(job)
         while self.settle_one():
             pass
         for job in self.overdue_dead_jobs():
@@ -625,7 +636,7 @@ class Model:
             refuse_if(not (holder and holder.id == reservation.job and holder.takes_content))
 
         if overdue:
-            self.finish(overdue, "expired")
+            self.expire(overdue)
         job = holder and self.take_key(holder, content, max_delay)
         if not job:
             job = self.make_job(queue, content, key=unique_key, after_dead=after_dead)

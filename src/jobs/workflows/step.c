@@ -437,16 +437,19 @@ step_clear_progress(QueueInfo *queue, int64 job_id)
 		store_progress_delete(job_id);
 }
 
-/* Has this live job completed a step or called suspend()? */
+/* Has this live job saved a step? */
+bool
+steps_exist(QueueInfo *queue, int64 job_id)
+{
+	return may_have_steps(queue, 0) && store_step_count(job_id, STEP_KIND_STEP) > 0;
+}
+
+/* Has this live job saved a step or called suspend()? */
 bool
 steps_or_waits_exist(QueueInfo *queue, int64 job_id)
 {
-	bool no_steps;
-
-	if (!may_have_steps(queue, 0))
-		return false;
-	(void) store_steps_read(job_id, &no_steps);
-	return !no_steps || store_step_count(job_id, STEP_KIND_WAIT) > 0;
+	return steps_exist(queue, job_id) ||
+		   (may_have_steps(queue, 0) && store_step_count(job_id, STEP_KIND_WAIT) > 0);
 }
 
 /* Has one of this live job's waits received its signal or timed out? */

@@ -1264,6 +1264,15 @@ END;
 -- Descriptions
 --
 
+COMMENT ON COLUMN jobq.dead_letters.reason IS
+'- max_attempts: The last attempt failed or timed out.
+- expired: The job would have expired before its next attempt, or expired after saving a step.
+- rejected: The worker called fail() with `retry => false`.
+- crashed: The job crashed five times in a row.
+- lease_expired: The last attempt crashed, and on_crash counts that as a failure.
+- claim_rolled_back: Like lease_expired, but the crash consisted of three dequeue transactions in a
+  row rolling back.';
+
 COMMENT ON FUNCTION jobq.dequeue_any IS
 'Dequeues up to max_jobs jobs from several queues, so that a worker can serve them all over one
 connection. `queues` holds 1 to 1,000 queue names or patterns, such as `mail*` or `*`. The other
