@@ -374,14 +374,14 @@ typedef struct DeadLetterRetention
 	TimestampTz oldest_died_at; /* failure time of its oldest dead job */
 } DeadLetterRetention;
 
-/* Set *queues to an array of the queues that have dead jobs, and return its length. */
+/* Set *queues to an array of the queues with dead jobs and a keep_dead, and return its length. */
 static int
 list_queues_with_dead_jobs(DeadLetterRetention **queues)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT q.id, q.keep_dead, (SELECT d.died FROM jobq_internal.dead_letter d"
 			   " WHERE d.queue_id = q.id AND " NOT_BLOCKING_GROUP " ORDER BY d.died LIMIT 1)"
-			   " FROM jobq_internal.queue q",
+			   " FROM jobq_internal.queue q WHERE q.keep_dead IS NOT NULL",
 		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	int n;

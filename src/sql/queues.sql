@@ -62,8 +62,8 @@ Arguments:
   years (forever). Default: 1 day.
 - keep_payload: Whether the history retains payloads. If false, `payload` is NULL for finished jobs.
   Dead jobs always keep their payloads. Default: true.
-- keep_dead: Retention for dead jobs, from 0 to 100 years (forever). A job that blocks a group is
-  kept regardless. Default: 30 days.
+- keep_dead: Retention for dead jobs, from 0 to 100 years. A job that blocks a group is kept
+  regardless. Default: forever, which the queues view shows as NULL.
 - dead_letter_queue: Queue that receives a new job whenever a job dies. Dead-letter queues must not
   form a cycle. Default: none.
 - notify: Whether to send a NOTIFY when the queue has work. The channel is `jobq_` followed by the

@@ -45,7 +45,7 @@ class Queue:
     backoff_cap: float | None = None
     keep_completed: float = 24 * 60  # first_calls() raises this to outlast a run
     events: list | None = None
-    keep_dead: float = 30 * 24 * 60
+    keep_dead: float = inf
     dead_letter_queue: str | None = None
     on_retry: str = "hold"
     on_dead: str = "block"

@@ -113,6 +113,8 @@ $do$;
 ALTER TABLE jobq_internal.unique_window ADD name text COLLATE "C";
 ALTER TABLE jobq_internal.unique_window ALTER name SET STATISTICS 0;
 
+ALTER TABLE jobq_internal.queue ALTER keep_dead DROP NOT NULL, ALTER keep_dead DROP DEFAULT;
+
 --
 -- Functions and views
 --
@@ -1380,6 +1382,83 @@ COMMENT ON FUNCTION jobq_internal.outboxes IS
 'Internal: lists outbox subscriptions. started is when the apply process started, and busy_since is
 when it began its current transaction. needs_resend means that a failover may have lost jobs, and
 synchronous that they were received with a synchronous standby.';
+
+COMMENT ON FUNCTION jobq.create_queue IS
+'Creates a queue, or updates its settings if it already exists. Returns true if the queue is new,
+and false otherwise. Passing NULL is the same as omitting a setting.
+
+Arguments:
+- queue: Case-sensitive name, 1 to 128 bytes. Must not contain control characters or end with `*`.
+- max_attempts: Maximum number of attempts, including the first, 1 to 1,000,000. Completing a new
+  workflow step resets the count. Default: 25.
+- lease: Time a worker has to finish a job or send a heartbeat, 1 ms to 30 days. Default: 30
+  seconds.
+- timeout: Time limit per attempt, regardless of heartbeats, 1 ms to 100 years. Default: none.
+- on_crash: What to do when a lease expires with no outcome. `retry` runs the job again without
+  using an attempt, until it has crashed 5 times in a row. `fail` counts a failed attempt. Default:
+  `auto`, which means `fail` if max_attempts is 1 and `retry` otherwise.
+- backoff: Retry delay strategy: `fixed`, `linear`, `exponential` or exponential_jitter (the
+  default).
+- backoff_base: Initial retry delay, 0 to 100 years. Default: 1 second.
+- backoff_cap: Maximum retry delay, 0 to 100 years. Default: 10 minutes or backoff_base, whichever
+  is longer.
+- concurrency: Maximum number of jobs running at once, 1 to 1,000,000. Default: unlimited.
+- rate_limit, rate_interval: Maximum number of job starts (at least 1) per interval (1 ms to 100
+  years), evenly spaced. A job with a cost of 5 counts as five jobs. Default: unlimited, with an
+  interval of 1 second.
+- rate_burst: Number of jobs that can start at once after an idle period, at least 1. Default: 20 ms
+  worth of the rate limit, but at least 1.
+- limit_name: Queues with the same limit name share their concurrency and rate limits, 1 to 128
+  bytes. Requires `concurrency` or rate_limit. Default: not shared.
+- aging: Prevents starvation by having one dequeue in eight serve the priority whose next job is
+  oldest. Default: false.
+- group_concurrency: Switches to parallel groups, each running up to this many jobs at once in
+  priority order, 1 to 1,000,000. on_retry is then `pass` and on_dead is `skip`. Default: FIFO
+  groups.
+- group_rate_limit, group_rate_interval: Maximum number of job starts in each group (at least 1) per
+  interval (1 ms to 100 years), evenly spaced. Default: unlimited, with an interval of 1 second.
+- group_lease: Lease duration for grouped jobs, 1 ms to 30 days. Default: same as `lease`.
+- on_retry: What a group does during a failed job''s backoff. `hold` (the default) waits, and `pass`
+  runs the next job.
+- on_dead: What a group does when a job dies. `block` (the default) waits for unblock_group(), and
+  `skip` runs the next job.
+- isolate_above: Groups whose backlog exceeds this size are scheduled separately, so that they do
+  not delay smaller groups, 1 to 100,000. Default: off.
+- max_payload_bytes: Size limit for each payload, headers object, result, progress value and signal,
+  both as `jsonb` and as text, 1 to 268,435,455. Default: 262,144.
+- keep_completed: Retention for completed, cancelled and expired jobs, from 0 (no history) to 100
+  years (forever). Default: 1 day.
+- keep_payload: Whether the history retains payloads. If false, `payload` is NULL for finished jobs.
+  Dead jobs always keep their payloads. Default: true.
+- keep_dead: Retention for dead jobs, from 0 to 100 years. A job that blocks a group is kept
+  regardless. Default: forever, which the queues view shows as NULL.
+- dead_letter_queue: Queue that receives a new job whenever a job dies. Dead-letter queues must not
+  form a cycle. Default: none.
+- notify: Whether to send a NOTIFY when the queue has work. The channel is `jobq_` followed by the
+  queue name, truncated to 63 bytes. One notification can cover many jobs. Default: false.
+- events: Names of the events to publish, or `all`. Default: none.
+- alert_dead, alert_dead_interval: Raises an alert when the queue has this many dead jobs (at least
+  1) or, if you set an interval (1 ms to 100 years), when this many die within it. Default: no
+  alert.
+- on_conflict: What to do if the queue exists. By default, the settings you pass are applied and the
+  rest are unchanged. `keep` changes nothing, and `error` raises 42710.
+- reset: Names of settings to restore to their defaults, for example to remove a limit. Resetting
+  rate_limit also resets rate_burst, and resetting alert_dead also resets alert_dead_interval.
+
+Updating an existing queue requires the same privileges as alter_queue(). A call that changes
+nothing takes no lock.
+
+If the queue''s owner no longer exists, a call by the database owner or a superuser without
+on_conflict takes over the queue and its orphaned schedules. Orphaned in-database handlers then need
+to be confirmed with set_handler().
+
+Errors:
+- 42501 if another role owns the queue, unless on_conflict is `keep` or that role is a superuser,
+  the database owner or a role whose privileges you have.
+- 42704 if the dead-letter queue does not exist.
+- 22023 if the settings are incompatible.
+- 55000 if you turn group_concurrency on or off while any group is not idle. Delayed and pending
+  jobs join their groups later, under the new setting.';
 
 COMMENT ON TABLE jobq_internal.job IS
 'Unfinished jobs. A row is inserted by enqueue() and deleted when the job finishes. In the flags and
