@@ -474,11 +474,9 @@ redrive_jobs(const int64 *ids, const char **statuses, int n)
 	redrive_end(&state);
 }
 
-#define DEFAULT_MAX_JOBS 1000
-
 /*
- * redrive(queue, job_ids, error_kind, max_jobs, keep_steps): requeue up to max_jobs dead jobs, by
- * default the oldest, and return the number requeued.
+ * redrive(queue, job_ids, error_kind, max_jobs, keep_steps): requeue dead jobs, oldest first and up
+ * to max_jobs if that is given, and return the number requeued.
  *
  * The jobs become ready, with their attempts reset, no TTL, and a header describing the original
  * failure. They keep their IDs, their failure history and, with keep_steps, their completed steps.
@@ -507,7 +505,7 @@ jobq_redrive(PG_FUNCTION_ARGS)
 
 	arg_not_null(fcinfo, 0, "queue");
 	max_jobs =
-		arg_int32_range(fcinfo, 3, "max_jobs", Max(n, DEFAULT_MAX_JOBS), 1, JOBQ_MAX_ARRAY_LENGTH);
+		arg_int32_range(fcinfo, 3, "max_jobs", PG_INT32_MAX, 1, JOBQ_MAX_ARRAY_LENGTH);
 	queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	if (PG_ARGISNULL(2))
 		PG_RETURN_INT64(0);

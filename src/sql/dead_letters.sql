@@ -70,17 +70,16 @@ CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}',
 	error_kind text DEFAULT '@any', max_jobs int DEFAULT NULL, keep_steps boolean DEFAULT true)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive';
 COMMENT ON FUNCTION jobq.redrive IS
-'Retries a queue''s dead jobs and returns how many it made ready. To work through a large number,
-repeat the call until it returns 0.
+'Retries a queue''s dead jobs and returns how many it made ready.
 
 Arguments:
-- job_ids: Dead jobs to retry. If omitted, the oldest jobs that are not outdated. NULL or an empty
+- job_ids: Dead jobs to retry. If omitted, all that are not outdated, oldest first. NULL or an empty
   array selects nothing.
 - error_kind: Retries only jobs with this error_kind in the dead_letters view. With job_ids, a job
   must match both; otherwise jobs are selected in the order they died. If omitted, any error
   matches. NULL selects nothing.
-- max_jobs: Maximum number of jobs, 1 to 1,000,000. Default: all of job_ids if given, otherwise
-  1,000.
+- max_jobs: Maximum number of jobs, 1 to 1,000,000. Use it to retry a large number gradually.
+  Default: no limit.
 - keep_steps: Pass false to restart workflows from the beginning. This discards their steps, their
   waits and the signals those waits consumed.
 

@@ -1275,6 +1275,31 @@ COMMENT ON COLUMN jobq.dead_letters.reason IS
 - claim_rolled_back: Like lease_expired, but the crash consisted of three dequeue transactions in a
   row rolling back.';
 
+COMMENT ON FUNCTION jobq.redrive IS
+'Retries a queue''s dead jobs and returns how many it made ready.
+
+Arguments:
+- job_ids: Dead jobs to retry. If omitted, all that are not outdated, oldest first. NULL or an empty
+  array selects nothing.
+- error_kind: Retries only jobs with this error_kind in the dead_letters view. With job_ids, a job
+  must match both; otherwise jobs are selected in the order they died. If omitted, any error
+  matches. NULL selects nothing.
+- max_jobs: Maximum number of jobs, 1 to 1,000,000. Use it to retry a large number gradually.
+  Default: no limit.
+- keep_steps: Pass false to restart workflows from the beginning. This discards their steps, their
+  waits and the signals those waits consumed.
+
+Each job keeps its ID and failure history, gets a full set of attempts, and has its crash count
+reset. It no longer expires, even if it was enqueued with expires_in. The jobq_origin header records
+where it died.
+
+In a FIFO group, the job joins the back of the group. If it was blocking the group, it returns to
+its original position instead and the group resumes.
+
+The call skips jobs that another transaction has locked, or has made outdated since the statement
+took its snapshot. It also skips a job, with a warning, if its unique key belongs to another job
+that is waiting, active or blocking a group.';
+
 COMMENT ON FUNCTION jobq.dequeue_any IS
 'Dequeues up to max_jobs jobs from several queues, so that a worker can serve them all over one
 connection. `queues` holds 1 to 1,000 queue names or patterns, such as `mail*` or `*`. The other
