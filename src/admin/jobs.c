@@ -180,9 +180,8 @@ cancel_if_dead(JobAdminState *admin, int64 id)
 }
 
 /*
- * Look up a finished job and invoke the callback on it, if one is given. Jobs that the current user
- * cannot read are reported as not found. Raises 42501 if the user can read the job but not modify
- * it.
+ * Look up a finished job and invoke the callback on it, if one is given. See
+ * privileges_may_change_job() for jobs that the current user may not modify.
  */
 static FinishedLookupResult
 find_finished_job(JobAdminState *admin, int64 id, bool (*callback)(JobAdminState *w, int64 id))

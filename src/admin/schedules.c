@@ -126,16 +126,15 @@ schedule_permission_error(Datum name, const char *hint)
 }
 
 /*
- * Return true if the role manages the schedule, or false if the schedule does not exist or is
- * hidden from the role. Raises 42501 if the role can read it but not manage it. Requires
- * spi_begin().
+ * Return true if the role manages the schedule, or false if the schedule does not exist or the role
+ * has no privilege on its queue. Otherwise raises 42501. Requires spi_begin().
  */
 static bool
 can_manage_schedule(Datum name, Oid role)
 {
 	uint32 privileges = schedule_get_queue_privileges(name, role, 0);
 
-	if ((privileges & PRIVILEGES_TO_READ) != 0 && (privileges & PRIVILEGE_MANAGE) == 0)
+	if ((privileges & PRIVILEGES_GRANTABLE) != 0 && (privileges & PRIVILEGE_MANAGE) == 0)
 		schedule_permission_error(
 			name, "Ask the queue's owner to grant you the \"manage\" privilege with "
 				  "jobq.grant_queue().");
@@ -156,8 +155,8 @@ lock_schedule_if_permitted(Datum name, Oid role)
  * unschedule(name): delete a schedule and its run history. Jobs that it has already enqueued are
  * unaffected. Returns false if the schedule does not exist or is hidden from the current user.
  *
- * Errors: 22004 for a null name; 42501 if the user can read the schedule but does not manage its
- * queue.
+ * Errors: 22004 for a null name; 42501 if the user has a privilege on the schedule's queue, but
+ * does not manage it.
  */
 PG_FUNCTION_INFO_V1(jobq_unschedule);
 Datum

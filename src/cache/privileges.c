@@ -264,8 +264,8 @@ privileges_held_on_job(QueueInfo *queue, uint32 privileges, const RoleRef *enque
 /*
  * Check whether the current user can modify a job. Returns true if the user has the manage
  * privilege on the queue, or if allow_enqueuer is set and the user enqueued the job. Returns false
- * if the user can't even read the job, in which case the caller should treat it as nonexistent.
- * Otherwise raises 42501.
+ * if the user has no privilege on the queue, in which case the caller should treat the job as
+ * nonexistent. Otherwise raises 42501.
  */
 bool
 privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef *enqueued_by,
@@ -273,7 +273,7 @@ privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef *enqueued_by
 {
 	if (privileges_held_on_job(queue, PRIVILEGE_MANAGE, allow_enqueuer ? enqueued_by : NULL))
 		return true;
-	if (privileges_held_on_job(queue, PRIVILEGES_TO_READ, enqueued_by))
+	if (privileges_held(queue, PRIVILEGES_GRANTABLE))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied for job " INT64_FORMAT, id),
 						errhint("Ask the queue's owner to grant you the \"manage\" privilege with "

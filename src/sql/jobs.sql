@@ -12,7 +12,7 @@ Result:
   completes it, the job is cancelled when the attempt finishes. An in-database handler is
   interrupted at COMMIT.
 - finished: The job had already finished. A dead job becomes outdated and stops blocking its group.
-- not_found: The job does not exist, or job_id is NULL.
+- not_found: The job does not exist, you have no privilege on its queue, or job_id is NULL.
 
 The `enqueue` privilege lets a role cancel its own jobs, and `manage` lets it cancel any job in the
 queue. To cancel by unique key, use find_job(). If another transaction has locked the job, the call
@@ -45,7 +45,7 @@ Setting run_at reschedules a waiting job, and a time in the past means now:
 Errors:
 - 42704 if the job does not exist.
 - 55000 if the job is active or finished, or if you set run_at on a dead job.
-- 42501 if you can read the job but lack `manage` on its queue.
+- 42501 if you have a privilege on the job''s queue, but not `manage`.
 - JQ004 if the payload is too large.
 - 22023 if a value is out of range, all values are NULL, or the job would expire before run_at.';
 
@@ -71,9 +71,9 @@ Status:
 - ready, active, finished: The job is already in this state and was not changed.
 - locked: Another transaction has locked or just changed the job. Try again.
 - key_taken: The job stays dead because another job is using its unique key.
-- not_found: The job does not exist or is not visible to you, or the ID is NULL.
+- not_found: The job does not exist, you have no privilege on its queue, or the ID is NULL.
 
-Errors: 42501 if you can read a job but lack `manage` on its queue.';
+Errors: 42501 if you have a privilege on a job''s queue, but not `manage`.';
 
 CREATE FUNCTION jobq.rerun(job_id bigint, payload jsonb DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rerun';

@@ -42,9 +42,9 @@ CREATE FUNCTION jobq.unschedule(name text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unschedule';
 COMMENT ON FUNCTION jobq.unschedule IS
 'Deletes a schedule and its run history, but not the jobs it already enqueued. Returns false if the
-schedule does not exist or you cannot read it.
+schedule does not exist, or you have no privilege on its queue.
 
-Errors: 42501 if you can read the schedule but lack `manage` on its queue.';
+Errors: 42501 if you have a privilege on its queue, but not `manage`.';
 
 -- This is STABLE rather than IMMUTABLE, because time zone rules can change.
 CREATE FUNCTION jobq.schedule_next(cron text, timezone text DEFAULT 'UTC',
@@ -61,8 +61,8 @@ COMMENT ON FUNCTION jobq.run_schedule IS
 'Enqueues a schedule''s job immediately, even if the schedule is paused, and returns the job ID. The
 next run time is unaffected. The schedule_runs view records who triggered the run.
 
-Errors: 42704 if the schedule does not exist or you cannot read it; 42501 if you lack `manage` on
-its queue; 55006 if `overlap` is `skip` and an earlier job is unfinished.';
+Errors: 42704 if the schedule does not exist or you have no privilege on its queue; 42501 if you
+lack `manage` there; 55006 if `overlap` is `skip` and an earlier job is unfinished.';
 
 CREATE FUNCTION jobq.pause_schedule(name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_schedule';

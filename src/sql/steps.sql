@@ -74,7 +74,7 @@ Result:
 - kept: The signal is saved until the job waits for it.
 - duplicate: The job already received a signal with this name and unique_key, whether or not it has
   read it.
-- not_found: No unfinished or dead job has this ID, or you lack permission.
+- not_found: No unfinished or dead job has this ID, or you have no privilege on its queue.
 
 As with cancel(), you need `manage` on the queue or must be the role that enqueued the job. If you
 know only the job''s unique key, use find_job().
@@ -82,8 +82,9 @@ know only the job''s unique key, use find_job().
 Signals are transactional. Until you commit or roll back, other signals and new waits for the same
 job are blocked.
 
-Errors: JQ003 beyond 1,000 signals; JQ004 if `payload` is too large; 40001 above READ COMMITTED if
-another transaction signals or suspends the job concurrently.';
+Errors: 42501 if your privileges on the queue are not enough; JQ003 beyond 1,000 signals; JQ004 if
+`payload` is too large; 40001 above READ COMMITTED if another transaction signals or suspends the
+job concurrently.';
 
 CREATE FUNCTION jobq.spawn(job_id bigint, token bigint, step text, jobs jsonb)
 	RETURNS bigint[] LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_spawn';

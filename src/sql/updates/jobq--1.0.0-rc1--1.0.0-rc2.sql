@@ -1336,6 +1336,73 @@ and the whole group waits for `delay`.
 Errors: JQ001 if the lease was lost; JQ002 if an earlier job in the same group lease is
 unfinished.';
 
+COMMENT ON FUNCTION jobq.cancel IS
+'Cancels a waiting job, or asks the worker to stop a running job. At commit, cancellation cascades
+to its child jobs or batch members, recursively.
+
+Result:
+- cancelled: The job was waiting and will not run.
+- active: The job is running, and its worker finds out at the next extend(). Unless the worker
+  completes it, the job is cancelled when the attempt finishes. An in-database handler is
+  interrupted at COMMIT.
+- finished: The job had already finished. A dead job becomes outdated and stops blocking its group.
+- not_found: The job does not exist, you have no privilege on its queue, or job_id is NULL.
+
+The `enqueue` privilege lets a role cancel its own jobs, and `manage` lets it cancel any job in the
+queue. To cancel by unique key, use find_job(). If another transaction has locked the job, the call
+waits.';
+
+COMMENT ON FUNCTION jobq.alter_job IS
+'Updates a waiting or dead job. NULL leaves a value unchanged. Always use this function rather than
+an UPDATE on jobq''s tables. If another transaction has locked the job, the call waits.
+
+The job keeps its dependencies and attempt count, and keeps its position unless you set run_at.
+After a priority change, it is ordered as if it had been enqueued with that priority. For a waiting
+job, max_attempts works as in enqueue(); a job that has already used that many attempts gets one
+more.
+
+A dead job stays dead, and keeps blocking its group. The new values apply when you retry it with
+redrive() or unblock_group().
+
+Setting run_at reschedules a waiting job, and a time in the past means now:
+- A ready job loses its position and rejoins the queue when it is due.
+- A suspended job becomes delayed until run_at, and keeps any signals that arrive. When it runs, it
+  repeats the unfinished wait. A NOTICE points this out.
+- A pending job stays pending, and does not start before run_at even if its dependencies complete
+  sooner.
+- A job in a FIFO group keeps its position unless run_at is in the future, in which case it joins
+  the back of the group when it is due.
+
+Errors:
+- 42704 if the job does not exist.
+- 55000 if the job is active or finished, or if you set run_at on a dead job.
+- 42501 if you have a privilege on the job''s queue, but not `manage`.
+- JQ004 if the payload is too large.
+- 22023 if a value is out of range, all values are NULL, or the job would expire before run_at.';
+
+COMMENT ON FUNCTION jobq.run_now IS
+'Makes delayed, suspended, pending and dead jobs ready immediately. job_ids can hold up to 1,000,000
+IDs from any queues you manage.
+
+Pending jobs stop waiting for their dependencies. Dead jobs are retried as if you had passed their
+IDs to redrive(), even if they are outdated. Grouped jobs keep their position, and group rate limits
+still apply.
+
+Returns one row per ID, in input order. A repeated ID gets the same status each time.
+
+Status:
+- ok: The job was woken or redriven.
+- replayed: The job was suspended. It will run, but the same code will suspend it again because the
+  wait is unresolved. If it is waiting for a signal, call signal() instead.
+- pending: The dependencies were removed, but the job must wait for an outdated job with the same
+  unique key to finish.
+- ready, active, finished: The job is already in this state and was not changed.
+- locked: Another transaction has locked or just changed the job. Try again.
+- key_taken: The job stays dead because another job is using its unique key.
+- not_found: The job does not exist, you have no privilege on its queue, or the ID is NULL.
+
+Errors: 42501 if you have a privilege on a job''s queue, but not `manage`.';
+
 COMMENT ON FUNCTION jobq._dequeue_any IS
 'Internal: dequeue_any() for the client libraries, with four extra arguments:
 - max_each: Job limit for each element of queues. 0 means none for now, and NULL means up to
@@ -1484,6 +1551,41 @@ Errors:
 - 22023 if the settings are incompatible.
 - 55000 if you turn group_concurrency on or off while any group is not idle. Delayed and pending
   jobs join their groups later, under the new setting.';
+
+COMMENT ON FUNCTION jobq.unschedule IS
+'Deletes a schedule and its run history, but not the jobs it already enqueued. Returns false if the
+schedule does not exist, or you have no privilege on its queue.
+
+Errors: 42501 if you have a privilege on its queue, but not `manage`.';
+
+COMMENT ON FUNCTION jobq.run_schedule IS
+'Enqueues a schedule''s job immediately, even if the schedule is paused, and returns the job ID. The
+next run time is unaffected. The schedule_runs view records who triggered the run.
+
+Errors: 42704 if the schedule does not exist or you have no privilege on its queue; 42501 if you
+lack `manage` there; 55006 if `overlap` is `skip` and an earlier job is unfinished.';
+
+COMMENT ON FUNCTION jobq.signal IS
+'Sends a signal to a job. Each signal resolves one suspend() wait. If the call might be repeated,
+for example by a webhook or after a lost connection, pass a unique_key (1 to 256 bytes) to
+deduplicate it.
+
+Result:
+- woken: The job was waiting for this signal and will resume.
+- kept: The signal is saved until the job waits for it.
+- duplicate: The job already received a signal with this name and unique_key, whether or not it has
+  read it.
+- not_found: No unfinished or dead job has this ID, or you have no privilege on its queue.
+
+As with cancel(), you need `manage` on the queue or must be the role that enqueued the job. If you
+know only the job''s unique key, use find_job().
+
+Signals are transactional. Until you commit or roll back, other signals and new waits for the same
+job are blocked.
+
+Errors: 42501 if your privileges on the queue are not enough; JQ003 beyond 1,000 signals; JQ004 if
+`payload` is too large; 40001 above READ COMMITTED if another transaction signals or suspends the
+job concurrently.';
 
 COMMENT ON TABLE jobq_internal.job IS
 'Unfinished jobs. A row is inserted by enqueue() and deleted when the job finishes. In the flags and
