@@ -198,9 +198,10 @@ CREATE OR REPLACE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', 
 AS $$
 #variable_conflict use_variable
 DECLARE
+	utc timestamp := clock_timestamp() AT TIME ZONE 'UTC'; -- the extension also adds days in UTC
 	options jsonb := jsonb_strip_nulls(jsonb_build_object('name', name, 'priority', priority,
-		'run_at', coalesce(run_at, clock_timestamp() + delay), 'max_attempts', max_attempts,
-		'timeout', timeout, 'expires_at', clock_timestamp() + expires_in, 'cost', cost,
+		'run_at', coalesce(run_at, (utc + delay) AT TIME ZONE 'UTC'), 'max_attempts', max_attempts,
+		'timeout', timeout, 'expires_at', (utc + expires_in) AT TIME ZONE 'UTC', 'cost', cost,
 		'on_conflict', on_conflict, 'unique_key', unique_key, 'unique_for', unique_for,
 		'after', after, 'after_dead', after_dead, 'group_key', group_key,
 		'group_lease', group_lease, 'max_delay', max_delay));

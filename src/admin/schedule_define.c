@@ -168,7 +168,7 @@ check_job_args(FunctionCallInfo fcinfo, QueueInfo *queue)
 static void
 parse_schedule_args(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 {
-	static const char *const missed_choices[] = {"skip", "last", "all", NULL};
+	static const char *const missed_choices[] = {"last", "skip", "all", NULL};
 	static const char *const overlap_choices[] = {"allow", "skip", NULL};
 	QueueInfo *queue;
 

@@ -141,7 +141,7 @@ jobq_once(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = check_call_allowed("once", CALL_WRITES);
 	text *key = get_key_arg(fcinfo);
-	int64 ttl = arg_interval(fcinfo, 1, "ttl", 30 * USECS_PER_DAY, 1000, JOBQ_MAX_DELAY_USECS);
+	int64 ttl = arg_period(fcinfo, 1, "ttl", 30 * USECS_PER_DAY, 1000);
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Jsonb *result;
 	Datum row[2];

@@ -63,8 +63,7 @@ get_deadline_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 	if (PG_ARGISNULL(run_at_argno))
 	{
 		/* Allow negative values, which a handler may compute from a deadline that has passed. */
-		int64 timeout = arg_interval(fcinfo, timeout_argno, "timeout", 0, -JOBQ_MAX_DELAY_USECS,
-									 JOBQ_MAX_DELAY_USECS);
+		int64 timeout = arg_period(fcinfo, timeout_argno, "timeout", 0, -JOBQ_MAX_DELAY_USECS);
 
 		return timestamp_add(now, Max(timeout, 0));
 	}

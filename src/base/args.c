@@ -130,6 +130,19 @@ arg_interval(FunctionCallInfo fcinfo, int argno, const char *argname, int64 defa
 	return interval_to_usecs(PG_GETARG_INTERVAL_P(argno), argname, min, max);
 }
 
+/*
+ * Like arg_interval(), but for a period that starts now, such as a delay or TTL. Its months and
+ * years follow the calendar, and it can last up to JOBQ_MAX_DELAY_USECS.
+ */
+int64
+arg_period(FunctionCallInfo fcinfo, int argno, const char *argname, int64 default_value, int64 min)
+{
+	if (arg_is_null(fcinfo, argno))
+		return default_value;
+	return interval_to_usecs_from(clock_now(), PG_GETARG_INTERVAL_P(argno), argname, min,
+								  JOBQ_MAX_DELAY_USECS);
+}
+
 /* Parse the "groups" argument of the dequeue functions. Raises 22023 if it is invalid. */
 GroupFilter
 arg_group_filter(FunctionCallInfo fcinfo, int argno)

@@ -3,18 +3,22 @@
  * clock.c
  *		The clock, and time arithmetic that saturates instead of overflowing.
  *
- * Times are in microseconds. We treat a month as 30 days and a day as 24 hours, as PostgreSQL's
- * interval comparisons do.
+ * Times are in microseconds. A day always has 24 hours. A period that starts at a known time, such
+ * as a delay, counts months and years on the UTC calendar. Other durations count a year as 365.25
+ * days and each further month as 30, as extract(epoch FROM interval) does.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
 #include "common/int.h"
+#include "utils/fmgrprotos.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
 #include "base/guc.h"
+
+#define HOURS_PER_YEAR ((int) (DAYS_PER_YEAR * HOURS_PER_DAY))
 
 static TimestampTz
 server_now(void)
@@ -46,8 +50,9 @@ saturating_mul(int64 a, int64 b)
 int64
 interval_to_usecs(const Interval *interval, const char *argname, int64 min, int64 max)
 {
-	int64 days = (int64) interval->month * DAYS_PER_MONTH + interval->day;
-	int64 result = saturating_mul(days, USECS_PER_DAY);
+	int64 days = (int64) (interval->month % MONTHS_PER_YEAR) * DAYS_PER_MONTH + interval->day;
+	int64 hours = (int64) (interval->month / MONTHS_PER_YEAR) * HOURS_PER_YEAR + days * HOURS_PER_DAY;
+	int64 result = saturating_mul(hours, USECS_PER_HOUR);
 
 	if (pg_add_s64_overflow(result, interval->time, &result))
 		result = interval->time > 0 ? PG_INT64_MAX : PG_INT64_MIN;
@@ -65,6 +70,25 @@ interval_to_usecs(const Interval *interval, const char *argname, int64 min, int6
 										 "The maximum is " INT64_FORMAT " days.",
 										 max / USECS_PER_DAY, max / USECS_PER_DAY)));
 	return result;
+}
+
+/* Like interval_to_usecs(), but count months and years on the calendar, beginning at "start". */
+int64
+interval_to_usecs_from(TimestampTz start, const Interval *interval, const char *argname, int64 min,
+					   int64 max)
+{
+	Interval months = {.month = interval->month};
+	Interval exact = {.day = interval->day};
+	Timestamp end;
+
+	/* Beyond 1,000 years, the calendar could overflow, and the caller's limit is exceeded anyway. */
+	if (months.month == 0 || months.month > 12000 || months.month < -12000)
+		return interval_to_usecs(interval, argname, min, max);
+	end = DatumGetTimestamp(DirectFunctionCall2(timestamp_pl_interval, TimestampGetDatum(start),
+												IntervalPGetDatum(&months)));
+	if (pg_add_s64_overflow(interval->time, end - start, &exact.time))
+		exact.time = interval->time;
+	return interval_to_usecs(&exact, argname, min, max);
 }
 
 /* Format a duration as, for example, "500 ms" or "2 min", regardless of IntervalStyle. */

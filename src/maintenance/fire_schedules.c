@@ -62,6 +62,8 @@ typedef struct DueSchedule
 	TimestampTz last_run; /* last occurrence processed, or DT_NOBEGIN */
 	int64 last_job;       /* ID of the last job enqueued, or 0 */
 	int64 version;        /* the row's version column */
+	Interval expires_in;  /* the jobs' TTL, valid if has_ttl */
+	bool has_ttl;
 	/* The remaining fields are filled in during processing. */
 	bool cron_is_valid;    /* expression and time zone parsed successfully */
 	TimestampTz fire_time; /* latest occurrence that is due */
@@ -104,7 +106,7 @@ next_due_time(TaskContext *task)
  */
 #define SCHEDULE_COLUMNS                                                                  \
 	"name, cron, timezone, owner::text, last_error, missed, overlap, next_run, last_run," \
-	" last_job, queue_id, version"
+	" last_job, queue_id, version, (options ->> 'expires_in')::interval"
 static DueSchedule *
 read_schedules(int n, MemoryContext context)
 {
@@ -115,7 +117,11 @@ read_schedules(int n, MemoryContext context)
 	for (int i = 0; i < n; i++)
 	{
 		DueSchedule *sched = &rows[i];
+		Datum expires_in = spi_value(i, 13, &isnull);
 
+		sched->has_ttl = !isnull;
+		if (sched->has_ttl)
+			sched->expires_in = *DatumGetIntervalP(expires_in);
 		sched->name = DatumGetTextPCopy(spi_value(i, 1, &isnull));
 		sched->cron = spi_text(i, 2);
 		sched->timezone = spi_text(i, 3);
@@ -250,6 +256,15 @@ record_missed_runs(DueSchedule *sched, TimestampTz latest)
 													timestamptz_to_str(sched->next_run)));
 }
 
+/* Would a job that was enqueued at this time have expired by now? */
+static bool
+has_expired(const DueSchedule *sched, TimestampTz instant)
+{
+	return sched->has_ttl &&
+		   timestamp_add(instant, interval_to_usecs_from(instant, &sched->expires_in, "expires_in", 0,
+														 PG_INT64_MAX)) <= clock_now();
+}
+
 /*
  * Given n due occurrences, return the index of the first one that should get a job.
  *
@@ -264,17 +279,21 @@ first_occurrence_to_fire(const DueSchedule *sched, const CronExpr *expr,
 	TimestampTz running_since =
 		max_int64(jobq_shared->enabled_since, installation_db_slot()->adopted_at);
 	bool far_overdue = sched->next_run < clock_now() - SCHEDULE_MAX_SKEW_USECS;
-	int first = Max(n - SCHEDULE_MAX_MISSED, 0);
+	int nmissed = 0;
+	int first;
 
-	while (first < n && (far_overdue || instants[first] < running_since) && !sched->fire_all_missed)
-		first++;
+	while (nmissed < n && (far_overdue || instants[nmissed] < running_since))
+		nmissed++;
+	first = Max(n - SCHEDULE_MAX_MISSED, sched->fire_all_missed ? 0 : nmissed);
 	/*
 	 * Fire at least the latest occurrence, unless the schedule skips missed runs and the grace
-	 * period is over. A one-time ("at") schedule always fires.
+	 * period is over. A one-time ("at") schedule is never skipped.
 	 */
 	if (!sched->skip_missed || expr->kind == CRON_AT ||
 		instants[n - 1] >= clock_now() - SCHEDULE_GRACE_USECS)
 		first = Min(first, n - 1);
+	while (first < nmissed && has_expired(sched, instants[first]))
+		first++;
 	return first;
 }
 

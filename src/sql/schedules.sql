@@ -1,7 +1,7 @@
 -- Functions and views for cron schedules. The scheduler enqueues a job whenever a schedule is due.
 
 CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}',
-	timezone text DEFAULT 'UTC', missed text DEFAULT 'skip', overlap text DEFAULT 'allow',
+	timezone text DEFAULT 'UTC', missed text DEFAULT 'last', overlap text DEFAULT 'allow',
 	jitter interval DEFAULT NULL, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace',
 	job_name text DEFAULT NULL, priority int DEFAULT NULL, expires_in interval DEFAULT NULL,
 	max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL, cost int DEFAULT NULL,
@@ -18,8 +18,9 @@ Arguments:
 - timezone: Time zone for the expression, as a PostgreSQL zone name or an offset such as `+03:00`.
 - queue, payload: As for enqueue(). `payload` must not be NULL.
 - missed: How to catch up on runs missed while the server was down or jobq was disabled, or when the
-  schedule is more than three hours overdue. `skip` drops them, `last` enqueues the most recent, and
-  `all` enqueues up to the latest 100.
+  schedule is more than three hours overdue. `last` enqueues the most recent, `all` enqueues up to
+  the latest 100, and `skip` drops them. A run is also dropped if its expires_in, counted from its
+  scheduled time, has passed.
 - overlap: Whether to `allow` or `skip` a run while an earlier job is unfinished. `skip` cannot be
   combined with `missed => ''all''`.
 - jitter: Maximum random delay added to each job, 0 to 30 days. expires_in counts from the end of

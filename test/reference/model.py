@@ -582,7 +582,7 @@ class Model:
         gate = self.change_gate(queue, group_key)
         gate.cools_until = max(gate.cools_until, self.now + delay)
 
-    def schedule(self, name, cron, queue, enabled, overlap, missed="skip", **content):
+    def schedule(self, name, cron, queue, enabled, overlap, missed="last", **content):
         refuse_if(overlap == "skip" and missed == "all")  # rule 8
         self.schedules[name] = queue, f"schedule {name}" if overlap == "skip" else None, content
 

@@ -366,6 +366,15 @@ BEGIN
 END
 $$;
 
+CREATE OR REPLACE FUNCTION jobq.schedule(name text, cron text, queue text,
+	payload jsonb DEFAULT '{}',
+	timezone text DEFAULT 'UTC', missed text DEFAULT 'last', overlap text DEFAULT 'allow',
+	jitter interval DEFAULT NULL, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace',
+	job_name text DEFAULT NULL, priority int DEFAULT NULL, expires_in interval DEFAULT NULL,
+	max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL, cost int DEFAULT NULL,
+	headers jsonb DEFAULT NULL, group_key text DEFAULT NULL)
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule';
+
 CREATE OR REPLACE VIEW jobq.status WITH (security_barrier) AS
 WITH problem AS MATERIALIZED (
 	SELECT p.kind, p.queue, p.ordinality FROM jobq.problems() WITH ORDINALITY p
@@ -1551,6 +1560,38 @@ Errors:
 - 22023 if the settings are incompatible.
 - 55000 if you turn group_concurrency on or off while any group is not idle. Delayed and pending
   jobs join their groups later, under the new setting.';
+
+COMMENT ON FUNCTION jobq.schedule IS
+'Creates or updates a schedule that enqueues jobs automatically. Returns the next run time, or NULL
+if the schedule is disabled or its only run time has passed.
+
+Arguments:
+- name: Schedule name, 1 to 256 bytes.
+- cron: A five-field cron expression, or a form such as `@hourly`, `every 30 seconds` or
+  `at 2027-01-01 10:00`.
+- timezone: Time zone for the expression, as a PostgreSQL zone name or an offset such as `+03:00`.
+- queue, payload: As for enqueue(). `payload` must not be NULL.
+- missed: How to catch up on runs missed while the server was down or jobq was disabled, or when the
+  schedule is more than three hours overdue. `last` enqueues the most recent, `all` enqueues up to
+  the latest 100, and `skip` drops them. A run is also dropped if its expires_in, counted from its
+  scheduled time, has passed.
+- overlap: Whether to `allow` or `skip` a run while an earlier job is unfinished. `skip` cannot be
+  combined with `missed => ''all''`.
+- jitter: Maximum random delay added to each job, 0 to 30 days. expires_in counts from the end of
+  that delay.
+- enabled: Pass false to keep the schedule without enqueueing jobs. It takes effect only when the
+  value changes, and never undoes pause_schedule().
+- on_conflict: What to do if the name exists. `replace` updates the schedule, `keep` leaves it
+  unchanged and returns NULL, and `error` raises 42710.
+- job_name, priority, expires_in, max_attempts, timeout, cost, headers, group_key: Job options, as
+  for enqueue().
+
+Each job also receives the headers `schedule` and scheduled_at. Updating a schedule preserves its
+next run time unless `cron` or `timezone` changes.
+
+Errors: 22023 if the expression, time zone or a policy is invalid, or a one-time schedule is in the
+past; JQ004 if the payload is too large; 42501 if the name belongs to a schedule you cannot
+change.';
 
 COMMENT ON FUNCTION jobq.unschedule IS
 'Deletes a schedule and its run history, but not the jobs it already enqueued. Returns false if the
