@@ -164,7 +164,7 @@ parse_item(const char *expr_text, int field, const char *item, CronFieldValues *
 				report_invalid_field(
 					expr_text, field, item,
 					psprintf("The value must be between %d and %d.", f->min, f->max));
-			if (field == FIELD_WEEKDAY && hi == 0)
+			if (field == FIELD_WEEKDAY && hi == 0 && lo > 0)
 				hi = 7; /* allow ranges such as "sat-sun" */
 			if (lo > hi)
 				report_invalid_field(
@@ -197,6 +197,8 @@ static void
 parse_field(const char *expr_text, int field, char *value, CronFieldValues *result)
 {
 	memset(result, 0, sizeof(*result));
+	if ((field == FIELD_DAY || field == FIELD_WEEKDAY) && strcmp(value, "?") == 0)
+		value[0] = '*';
 	result->starts_with_star = value[0] == '*';
 	while (value)
 	{
@@ -278,47 +280,39 @@ parse_nickname(const char *expr_text, const char *word, CronExpr *e)
 		"Use @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually.");
 }
 
-/* Parse "every UNIT" or "every N UNIT". */
+/*
+ * Parse the duration that follows "every", such as "5 minutes", "1h30m" or just "hour". Days are
+ * rejected, because a reader would expect them to follow the schedule's time zone.
+ */
 static void
-parse_every_expression(const char *expr_text, char **words, int n, CronExpr *e)
+parse_every_expression(const char *expr_text, const char *duration, CronExpr *e)
 {
-	static const struct
-	{
-		const char *names;
-		int seconds;
-	} units[] = {{" s sec secs second seconds ", 1},
-				 {" m min mins minute minutes ", 60},
-				 {" h hour hours ", 3600}};
 	const char *const hint = "Use seconds, minutes, or hours, as in \"every 5 minutes\". For a "
 							 "daily schedule, use a cron expression such as \"0 3 * * *\".";
-	const char *unit;
-	int64 count = 1;
+	char *input = psprintf(isalpha((unsigned char) duration[0]) ? "1 %s" : "%s", duration);
+	char *fields[MAXDATEFIELDS];
+	int types[MAXDATEFIELDS];
+	char buffer[256];
+	struct pg_itm_in parts = {0};
+	int length = strlen(input);
+	int nfields;
+	int type;
 
-	if (n < 2 || n > 3)
+	while (length > 0 && isspace((unsigned char) input[length - 1]))
+		length--;
+	/* PostgreSQL would read a number without a unit as seconds. */
+	if (length == 0 || !isalpha((unsigned char) input[length - 1]) ||
+		ParseDateTime(input, buffer, sizeof(buffer), fields, types, MAXDATEFIELDS, &nfields) != 0 ||
+		DecodeInterval(fields, types, nfields, INTERVAL_FULL_RANGE, &type, &parts) != 0 ||
+		parts.tm_year != 0 || parts.tm_mon != 0 || parts.tm_mday != 0)
 		report_invalid_expression(
-			expr_text, "The word \"every\" must be followed by a number and a unit.", hint);
-	unit = words[n - 1];
-	if (n == 3)
-	{
-		if (strlen(words[1]) > 9 || strspn(words[1], "0123456789") != strlen(words[1]))
-			report_invalid_expression(
-				expr_text,
-				psprintf("The count \"%s\" must be a positive integer with at most 9 digits.",
-						 words[1]),
-				hint);
-		count = atoi(words[1]);
-	}
-	for (int i = 0; i < lengthof(units); i++)
-	{
-		if (strstr(units[i].names, psprintf(" %s ", unit)))
-			e->interval_secs = count * units[i].seconds;
-	}
-	if (e->interval_secs == 0 && count > 0)
-		report_invalid_expression(expr_text, psprintf("The unit \"%s\" is not recognized.", unit),
-								  hint);
-	if (e->interval_secs < 1 || e->interval_secs > MAX_INTERVAL_SECS)
-		report_invalid_expression(expr_text, "The interval must be between 1 second and 366 days.",
-								  hint);
+			expr_text, "The word \"every\" must be followed by a number and a supported unit.", hint);
+	e->interval_secs = parts.tm_usec / USECS_PER_SEC;
+	if (e->interval_secs < 1 || e->interval_secs > MAX_INTERVAL_SECS ||
+		parts.tm_usec % USECS_PER_SEC != 0)
+		report_invalid_expression(
+			expr_text, "The interval must be a whole number of seconds, between 1 second and 366 days.",
+			hint);
 	e->kind = CRON_EVERY;
 }
 
@@ -366,7 +360,7 @@ parse_utc_offset(const char *p, bool *has_offset, int *seconds)
 	return hours >= 0 && hours <= 15 && minutes >= 0 && minutes <= 59 && *p == '\0';
 }
 
-/* Parse the words following "at", in the format YYYY-MM-DD HH:MM[:SS][offset]. */
+/* Parse the words following "at", in the format YYYY-MM-DD HH:MM[:SS[.fraction]][offset]. */
 static void
 parse_at_expression(const char *expr_text, char **words, int n, CronExpr *e)
 {
@@ -378,6 +372,7 @@ parse_at_expression(const char *expr_text, char **words, int n, CronExpr *e)
 	int minute;
 	int second = 0;
 	int offset = 0;
+	bool round_up = false;
 	bool ok = true;
 
 	if (n == 1 && toupper((unsigned char) *p) == 'T')
@@ -389,7 +384,12 @@ parse_at_expression(const char *expr_text, char **words, int n, CronExpr *e)
 	hour = read_digits(&p, 2);
 	minute = *p == ':' ? (p++, read_digits(&p, 2)) : -1;
 	if (*p == ':')
+	{
 		second = (p++, read_digits(&p, 2));
+		if (*p == '.' && isdigit((unsigned char) p[1]))
+			while (isdigit((unsigned char) *++p))
+				round_up |= *p != '0'; /* so that the job never starts early */
+	}
 	ok = ok && year >= 1970 && month >= 1 && month <= 12 && day >= 1 &&
 		 day <= day_tab[isleap(year)][month - 1] && hour >= 0 && hour <= 23 && minute >= 0 &&
 		 minute <= 59 && second >= 0 && second <= 59 && parse_utc_offset(p, &e->at_is_utc, &offset);
@@ -400,7 +400,7 @@ parse_at_expression(const char *expr_text, char **words, int n, CronExpr *e)
 								  "10:00:00+01:00\" to include a UTC offset.");
 	e->kind = CRON_AT;
 	e->at_unix_time = (int64) (date2j(year, month, day) - UNIX_EPOCH_JDATE) * SECS_PER_DAY +
-					  hour * 3600 + minute * 60 + second - offset;
+					  hour * 3600 + minute * 60 + second + round_up - offset;
 }
 
 /* Parse a cron expression into *e. Raises 22023 if it is invalid. */
@@ -420,13 +420,8 @@ cron_parse(const char *text, CronExpr *e)
 			words[n] = word;
 		n++;
 	}
-	if (n > 0 && pg_strcasecmp(words[0], "every") == 0)
-	{
-		for (int i = 0; i < Min(n, 3); i++)
-			for (char *c = words[i]; *c; c++)
-				*c = pg_ascii_tolower((unsigned char) *c);
-		parse_every_expression(text, words, n, e);
-	}
+	if (n > 0 && pg_strcasecmp(words[0] + (words[0][0] == '@'), "every") == 0)
+		parse_every_expression(text, n > 1 ? text + (words[1] - copy) : "", e);
 	else if (n > 0 && pg_strcasecmp(words[0], "at") == 0)
 		parse_at_expression(text, words + 1, n - 1, e);
 	else if (n == 1 && words[0][0] == '@')
