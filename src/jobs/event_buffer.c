@@ -161,7 +161,11 @@ event_record_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 at
 	record->group_key_bytes = copy_truncated_text(record->group_key, sizeof(record->group_key),
 												  get_text_column(job, Anum_job_group_key));
 	record->error_bytes = copy_truncated_text(record->error, sizeof(record->error), error);
-	if (result && VARSIZE(result) <= sizeof(record->result))
+	/* Subscribers would take a missing result for null, so say that there is one. */
+	if (result && VARSIZE(result) > sizeof(record->result))
+		result = DatumGetJsonbP(DirectFunctionCall1(
+			jsonb_in, CStringGetDatum("{\"jobq_omitted\": \"the result is over 1 kB\"}")));
+	if (result)
 	{
 		record->result_bytes = VARSIZE(result);
 		memcpy(record->result, result, record->result_bytes);

@@ -46,7 +46,7 @@ event_emit_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 atte
 
 /*
  * Emit an event for a finished attempt, if enabled for the queue. "duration" is the run time in
- * microseconds, or EVENT_NO_DURATION. The result is omitted if it doesn't fit in the event record.
+ * microseconds, or EVENT_NO_DURATION. A note replaces a result that doesn't fit in the record.
  */
 static inline void
 event_emit_attempt_end(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 attempt,

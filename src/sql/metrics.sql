@@ -89,7 +89,8 @@ Arguments:
 - max_events: Maximum number of events, 1 to 100,000.
 
 In the result, `at` is the commit time and `delay` is the time until the job becomes available.
-`name`, group_key and `error` are truncated to 120, 127 and 192 bytes, respectively.
+`name`, group_key and `error` are truncated to 120, 127 and 192 bytes, respectively. In place of a
+`result` over 1 kB, you get an object with the key `jobq_omitted`.
 
 If you fall behind or the server restarts, you receive a `lost` event, meaning that up to `count`
 events are missing before the next row. `count` is NULL if the number is unknown.';

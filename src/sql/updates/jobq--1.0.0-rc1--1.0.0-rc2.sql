@@ -1456,6 +1456,21 @@ bucket. Otherwise `le` is NULL. `kind` and `severity` are set only for jobq_open
 Any role can call it and sees the queues on which it has a privilege. Database-wide rows require
 permission to call metrics().';
 
+COMMENT ON FUNCTION jobq.events IS
+'Reads published events in order.
+
+Arguments:
+- start_after: The `position` of the last event you read. NULL starts at the oldest retained event.
+- queue: Restricts the result to one queue. Default: all queues that publish events.
+- max_events: Maximum number of events, 1 to 100,000.
+
+In the result, `at` is the commit time and `delay` is the time until the job becomes available.
+`name`, group_key and `error` are truncated to 120, 127 and 192 bytes, respectively. In place of a
+`result` over 1 kB, you get an object with the key `jobq_omitted`.
+
+If you fall behind or the server restarts, you receive a `lost` event, meaning that up to `count`
+events are missing before the next row. `count` is NULL if the number is unknown.';
+
 COMMENT ON TABLE jobq_internal.outbox_sender IS
 'Subscriptions created by receive_outbox(), each with the role that enqueues its jobs.
 timeline is the WAL timeline on which jobs were received. If the server is now on another one, a
