@@ -23,6 +23,7 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
+#include "api/key_scope.h"
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/json_size.h"
@@ -46,9 +47,10 @@ PG_FUNCTION_INFO_V1(jobq_once_done);
  * updates, because an UPDATE would scan for the row and take predicate locks (see
  * store/store_scan.c).
  */
-#define INSERT_RECORD_SQL                                                \
-	"INSERT INTO jobq_internal.once_record AS r (key, created, expires)" \
-	" VALUES ($1, $2, $3) ON CONFLICT (key) DO "
+#define INSERT_RECORD_SQL \
+	"INSERT INTO jobq_internal.once_record AS r (key, created, expires, role, queues)" \
+	" VALUES ($1, $2, $3, $4, $5) ON CONFLICT (key) DO "
+#define RECORD_TYPES TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, TEXTOID, INT4MULTIRANGEOID
 
 static text *
 get_key_arg(FunctionCallInfo fcinfo)
@@ -57,23 +59,36 @@ get_key_arg(FunctionCallInfo fcinfo)
 	return arg_text(fcinfo, 0, "key", JOBQ_MAX_NAME);
 }
 
+/* Like store_once_find(), but raise 42501 if a live record belongs to other queues' workers. */
+static OnceRecordState
+find_record(const text *key, TimestampTz now, OnceRecord *record)
+{
+	OnceRecordState found = store_once_find(key, now, record);
+
+	if (found == ONCE_LIVE)
+		key_scope_check("idempotency key", key, record->role, record->queues);
+	return found;
+}
+
 /*
- * Insert the record, or renew an expired one. "values" holds the key, current time and expiry time.
- * If a concurrent transaction is writing the same key, wait for it, and return false if it commits.
+ * Insert the record, or renew an expired one. If a concurrent transaction is writing the same key,
+ * wait for it, and return false if it commits.
  */
 static bool
-insert_or_renew_record(OnceRecordState found, Datum *values)
+insert_or_renew_record(OnceRecordState found, const text *key, TimestampTz now, TimestampTz expires)
 {
 	static SpiStatement insert = {.sql = INSERT_RECORD_SQL "NOTHING",
 								  .expected = SPI_OK_INSERT,
-								  .nargs = 3,
-								  .argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
+								  .nargs = 5,
+								  .argtypes = {RECORD_TYPES}};
 	static SpiStatement renew = {.sql = INSERT_RECORD_SQL
-								 "UPDATE SET created = $2, expires = $3, done = NULL, result = NULL"
-								 " WHERE r.expires <= $2",
+								 "UPDATE SET created = $2, expires = $3, done = NULL, result = NULL,"
+								 " role = $4, queues = $5 WHERE r.expires <= $2",
 								 .expected = SPI_OK_INSERT,
-								 .nargs = 3,
-								 .argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
+								 .nargs = 5,
+								 .argtypes = {RECORD_TYPES}};
+	Datum values[] = {PointerGetDatum(key), TimestampTzGetDatum(now), TimestampTzGetDatum(expires),
+					  key_scope_role(), key_scope_queues()};
 
 	return spi_run_standalone(found == ONCE_NONE ? &insert : &renew, values, NULL) > 0;
 }
@@ -85,22 +100,20 @@ insert_or_renew_record(OnceRecordState found, Datum *values)
 static bool
 acquire_key(DbSlot *db, const text *key, int64 ttl, Jsonb **result)
 {
-	Datum args[3] = {PointerGetDatum(key)};
+	OnceRecord record = {0};
 	OnceRecordState found;
+	TimestampTz now;
 
-	*result = NULL;
 	xact_call_begin(db);
 	do
 	{
-		TimestampTz now = clock_now();
-
 		CHECK_FOR_INTERRUPTS();
-		args[1] = TimestampTzGetDatum(now);
-		args[2] = TimestampTzGetDatum(timestamp_add(now, ttl));
-		found = store_once_find(key, now, result);
-	} while (found != ONCE_LIVE && !insert_or_renew_record(found, args));
+		now = clock_now();
+		found = find_record(key, now, &record);
+	} while (found != ONCE_LIVE && !insert_or_renew_record(found, key, now, timestamp_add(now, ttl)));
 	if (found != ONCE_LIVE)
-		scheduler_request_task(TASK_DELETE_EXPIRED_ONCE_RECORDS, DatumGetTimestampTz(args[2]));
+		scheduler_request_task(TASK_DELETE_EXPIRED_ONCE_RECORDS, timestamp_add(now, ttl));
+	*result = record.result;
 	xact_call_end(false);
 	return found != ONCE_LIVE;
 }
@@ -109,22 +122,23 @@ acquire_key(DbSlot *db, const text *key, int64 ttl, Jsonb **result)
 static void
 store_result(DbSlot *db, const text *key, const Jsonb *result)
 {
-	static SpiStatement upsert = {.sql = INSERT_RECORD_SQL "UPDATE SET done = $2, result = $4",
+	static SpiStatement upsert = {.sql = INSERT_RECORD_SQL "UPDATE SET done = $2, result = $6",
 								  .expected = SPI_OK_INSERT,
-								  .nargs = 4,
-								  .argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, JSONBOID}};
+								  .nargs = 6,
+								  .argtypes = {RECORD_TYPES, JSONBOID}};
 	TimestampTz now = clock_now();
-	Datum args[4] = {PointerGetDatum(key), TimestampTzGetDatum(now), TimestampTzGetDatum(now),
-					 PointerGetDatum(result)};
+	Datum args[] = {PointerGetDatum(key), TimestampTzGetDatum(now), TimestampTzGetDatum(now), 0, 0,
+					PointerGetDatum(result)};
+	OnceRecord record;
 
 	xact_call_begin(db);
-	if (store_once_find(key, now, NULL) != ONCE_LIVE)
+	if (find_record(key, now, &record) != ONCE_LIVE)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("idempotency key \"%s\" does not exist or has expired",
 							   text_to_cstring(key)),
 						errhint("Call jobq.once() with this key first, and store the result before "
 								"its ttl elapses.")));
-	(void) spi_run_standalone(&upsert, args, result ? NULL : "   n");
+	(void) spi_run_standalone(&upsert, args, result ? "   nn " : "   nnn");
 	xact_call_end(false);
 }
 
@@ -134,7 +148,7 @@ store_result(DbSlot *db, const text *key, const Jsonb *result)
  *
  * Errors: 22004 or 22023 for an invalid key, or a TTL that is not positive and finite; 25006 in a
  * read-only transaction; 40001 under REPEATABLE READ or SERIALIZABLE if the record was concurrently
- * written.
+ * written; 42501 if the key belongs to other queues' workers (see key_scope.c).
  */
 Datum
 jobq_once(PG_FUNCTION_ARGS)
@@ -160,7 +174,7 @@ jobq_once(PG_FUNCTION_ARGS)
  * once_done(key, result): save a result for later once() calls to return.
  *
  * Errors: 22004 or 22023 for an invalid key; 42704 if the key is missing or expired; JQ004 if the
- * result is too large; 25006 and 40001 as in once().
+ * result is too large; 25006, 40001 and 42501 as in once().
  */
 Datum
 jobq_once_done(PG_FUNCTION_ARGS)

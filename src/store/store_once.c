@@ -14,12 +14,19 @@
 
 #include "store/store.h"
 
-/*
- * Look up the once() record for a key. If it hasn't expired and result isn't NULL, *result is set
- * to a copy of the saved result, or to NULL if there is none.
- */
+/* Return a detoasted copy of a variable-length column, or NULL if it is null. */
+static void *
+copy_column(TupleTableSlot *slot, int column)
+{
+	bool isnull;
+	Datum value = slot_datum(slot, column, &isnull);
+
+	return isnull ? NULL : PG_DETOAST_DATUM_COPY(value);
+}
+
+/* Look up the once() record for a key. If it hasn't expired, *record is set to a copy of it. */
 OnceRecordState
-store_once_find(const text *key, TimestampTz now, Jsonb **result)
+store_once_find(const text *key, TimestampTz now, OnceRecord *record)
 {
 	StoreTable *table = store_open_read(TABLE_ONCE_RECORD);
 	Snapshot snapshot;
@@ -36,13 +43,11 @@ store_once_find(const text *key, TimestampTz now, Jsonb **result)
 		found = DatumGetTimestampTz(slot_value(scan.slot, Anum_once_record_expires)) > now
 					? ONCE_LIVE
 					: ONCE_EXPIRED;
-	if (found == ONCE_LIVE && result)
-	{
-		bool isnull;
-		Datum value = slot_datum(scan.slot, Anum_once_record_result, &isnull);
-
-		*result = isnull ? NULL : DatumGetJsonbPCopy(value);
-	}
+	if (found == ONCE_LIVE)
+		*record = (OnceRecord){
+			.result = copy_column(scan.slot, Anum_once_record_result),
+			.role = copy_column(scan.slot, Anum_once_record_role),
+			.queues = PointerGetDatum(copy_column(scan.slot, Anum_once_record_queues))};
 	store_scan_end(&scan);
 	store_release_snapshot(snapshot);
 	store_close(table);

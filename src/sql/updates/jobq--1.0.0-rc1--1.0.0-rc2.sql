@@ -115,6 +115,9 @@ ALTER TABLE jobq_internal.unique_window ALTER name SET STATISTICS 0;
 
 ALTER TABLE jobq_internal.queue ALTER keep_dead DROP NOT NULL, ALTER keep_dead DROP DEFAULT;
 
+ALTER TABLE jobq_internal.resource_fence ADD role jobq_internal.role, ADD queues int4multirange;
+ALTER TABLE jobq_internal.once_record ADD role jobq_internal.role, ADD queues int4multirange;
+
 --
 -- Functions and views
 --
@@ -1345,6 +1348,35 @@ and the whole group waits for `delay`.
 Errors: JQ001 if the lease was lost; JQ002 if an earlier job in the same group lease is
 unfinished.';
 
+COMMENT ON FUNCTION jobq.fence IS
+'Rejects a fencing token that is lower than the highest one used for a resource. Call it in the
+transaction that writes your data, so that a worker that lost its lease cannot overwrite its
+successor''s work.
+
+`resource` is any name of 1 to 256 bytes. You can use the same `token` repeatedly. The resource
+stays locked for the rest of the transaction, so concurrent callers wait. jobq permanently stores
+one row per resource.
+
+Errors: JQ001 if a higher token was already used; 40001 above READ COMMITTED if another transaction
+changed the token concurrently; 42501 if the resource belongs to other workers, as for once().';
+
+COMMENT ON FUNCTION jobq.once IS
+'Claims an idempotency key, for work that must not be repeated, such as a payment.
+
+Arguments:
+- key: Identifies the work, 1 to 256 bytes.
+- ttl: How long to remember the key, 1 ms to 100 years.
+
+`first` is true for exactly one committed transaction within the TTL. Every other caller gets false,
+along with the `result` saved by once_done(), or NULL if there is none. If an open transaction has
+called once() with the same key, the call waits for it.
+
+Keys are global. A key belongs to the role that used it first, and to every role that can consume
+one of the queues that this role could consume at the time.
+
+Errors: 42501 if the key belongs to other roles; 40001 above READ COMMITTED if another transaction
+changed the key concurrently.';
+
 COMMENT ON FUNCTION jobq.cancel IS
 'Cancels a waiting job, or asks the worker to stop a running job. At commit, cancellation cascades
 to its child jobs or batch members, recursively.
@@ -1671,5 +1703,13 @@ counters below, NULL means false or 0.
 COMMENT ON TABLE jobq_internal.unique_window IS
 'Unique key reservations made by unique_for. A key has at most two: the current reservation and the
 one that follows it. name is the job''s name, if known.';
+
+COMMENT ON TABLE jobq_internal.resource_fence IS
+'The highest token that fence() has seen for each resource. role and queues are as in once_record.';
+
+COMMENT ON TABLE jobq_internal.once_record IS
+'Keys claimed by once(), kept until `expires`. once_done() sets done and result. role is the first
+caller, and queues holds the IDs of the queues that it could consume. Both are NULL in a row from
+1.0.0-rc1, which every consumer may use.';
 
 DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;
