@@ -169,7 +169,7 @@ SET ROLE regress_jobq_worker;
 SELECT jobq.progress(job_id, token, '"secret"'), jobq.fail(job_id, token, 'secret', retry_in => '1 h')
 	FROM jobq.dequeue('shop');
 SET ROLE regress_jobq_producer;
-SELECT jobq.cancel(:job), (SELECT count(*) FROM jobq.job(:job)) AS seen,
+SELECT left(outcome('SELECT jobq.cancel(' || :job || ')'), 5) AS cancel, (SELECT count(*) FROM jobq.job(:job)) AS seen,
 	(SELECT count(*) FROM jobq.jobs) AS jobs, jobq.find_job('shop', 'k') = :job AS found;
 SELECT jobq.enqueue('shop', '"replaced"', unique_key => 'k', on_conflict => 'replace') = :job AS replaced;
 SELECT j.payload, j.state, explanation(:job) || j::text ~ 'secret' AS leaks FROM jobq.job(:job) j;

@@ -98,4 +98,12 @@ SELECT count(*), count(DISTINCT payload) FROM jobq.dequeue('many', 1000);
 SELECT outcome('SELECT jobq.redrive(' || args || ')')
 	FROM unnest(ARRAY[$$'no such'$$, 'NULL', $$'many', max_jobs => 0$$, $$'many', max_jobs => -1$$,
 		$$'many', max_jobs => NULL$$, $$'many', max_jobs => 1000001$$]) args;
+
+-- By default, dead jobs are kept forever, and redrive() retries them all.
+SELECT jobq.create_queue('kept', max_attempts => 1), jobq.create_queue('brief', max_attempts => 1, keep_dead => '30 days');
+SELECT count(jobq.enqueue('kept')), jobq.enqueue('brief') > 0 AS brief FROM generate_series(1, 1500);
+SELECT count(jobq.fail(job_id, token)) FROM generate_series(1, 2) n, jobq.dequeue_any('{kept,brief}', 998 + n);
+SELECT jobq.test_clock('50 years') > now();
+CALL becomes_true($$SELECT dead = 0 FROM jobq.queues WHERE queue = 'brief'$$);
+SELECT keep_dead, jobq.redrive('kept') FROM jobq.queues WHERE queue = 'kept';
 SELECT * FROM jobq.verify();

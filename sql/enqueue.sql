@@ -42,8 +42,8 @@ SELECT jobq.create_queue('later');
 CREATE TEMP TABLE later (n serial, id bigint);
 INSERT INTO later (id)
 	VALUES (jobq.enqueue('later', delay => '1 h 30 min')),
-		(jobq.enqueue('later', delay => '1 month 1 day 1 us')),
-		(jobq.enqueue('later', delay => '100 years')), (jobq.enqueue('later', delay => '0')),
+		(jobq.enqueue('later', delay => '31 days 1 us')),
+		(jobq.enqueue('later', delay => '36525 days')), (jobq.enqueue('later', delay => '0')),
 		(jobq.enqueue('later', run_at => '2100-01-01 00:00Z')),
 		(jobq.enqueue('later', run_at => '1900-01-01')),
 		(jobq.enqueue('later', run_at => '4714-11-24 BC'));

@@ -12,7 +12,7 @@ CREATE FUNCTION traces() RETURNS text[] LANGUAGE sql AS $$
 			THEN outcome(format('SELECT string_agg(r::text, '''') FROM %s r', oid::regclass)) ~ 'secret' END
 		ORDER BY 1)$$;
 CREATE VIEW complete AS SELECT jobq.complete(job_id, token, '"secret"') FROM jobq.dequeue('q');
-SELECT jobq.create_queue('q'), jobq.create_queue('next', keep_completed => '30 days');
+SELECT jobq.create_queue('q', keep_dead => '30 days'), jobq.create_queue('next', keep_completed => '30 days');
 SELECT jobq.schedule('s', to_char(now() + '1 year', '"at" YYYY-MM-DD HH24:MI'), 'q') IS NOT NULL;
 
 -- Deleting, purging or dropping the queue leaves no trace of a dead, redriven or cancelled job.

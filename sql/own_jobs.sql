@@ -10,6 +10,8 @@ CREATE ROLE regress_jobq_clerk IN ROLE regress_jobq_shop;
 CREATE ROLE regress_jobq_guest NOINHERIT IN ROLE regress_jobq_shop;
 SELECT jobq.grant_queue('orders', role, '{enqueue}')
 	FROM unnest('{regress_jobq_shop,regress_jobq_rival,regress_jobq_guest}'::text[]) role;
+CREATE FUNCTION refusal(id bigint) RETURNS text LANGUAGE sql AS
+	$$SELECT left(outcome(format('SELECT jobq.cancel(%s)', id)), 5)$$;
 
 SET ROLE regress_jobq_shop;
 SELECT jobq.enqueue('orders', '"shop 1"', unique_key => 'order 1') AS a \gset
@@ -29,7 +31,7 @@ CALL jobq.wait_job(:a, '0');
 CALL jobq.wait_job(:r, '0');
 SET ROLE regress_jobq_rival;
 SELECT state, payload FROM jobq.jobs ORDER BY job_id;
-SELECT jobq.cancel(:a), jobq.cancel(:m), jobq.cancel(jobq.find_job('orders', 'order 1'));
+SELECT refusal(:a), refusal(:m), refusal(jobq.find_job('orders', 'order 1'));
 -- Reusing the unique key of another role's job reveals only that job's ID.
 SELECT jobq.enqueue('orders', unique_key => 'order 1') = :a AS same;
 SELECT count(*) FROM jobq.job(:a);
@@ -39,10 +41,10 @@ SET ROLE regress_jobq_clerk;
 SELECT payload FROM jobq.jobs ORDER BY job_id;
 SELECT jobq.enqueue('orders', '"clerk"') AS k \gset
 SET ROLE regress_jobq_guest;
-SELECT jobq.cancel(:a), count(*) FROM jobq.jobs;
+SELECT refusal(:a), count(*) FROM jobq.jobs;
 -- A role has no access to its members' jobs.
 SET ROLE regress_jobq_shop;
-SELECT jobq.cancel(:k);
+SELECT refusal(:k);
 SET ROLE regress_jobq_clerk;
 SELECT jobq.cancel(:k);
 
@@ -53,7 +55,7 @@ CREATE FUNCTION order_by_shop() RETURNS bigint LANGUAGE sql SECURITY DEFINER AS
 ALTER FUNCTION order_by_shop() OWNER TO regress_jobq_shop;
 SET ROLE regress_jobq_rival;
 SELECT order_by_shop() AS f \gset
-SELECT jobq.cancel(:f);
+SELECT refusal(:f);
 SET ROLE regress_jobq_shop;
 SELECT jobq.cancel(:f);
 
@@ -75,7 +77,7 @@ SET ROLE regress_jobq_rival;
 CALL jobq.wait_job(:a);
 CALL jobq.wait_job(:c);
 SELECT count(*) FROM unnest(ARRAY[:a, :b, :c]) id, jobq.job(id);
-SELECT jobq.cancel(:a), jobq.cancel(:b), jobq.cancel(:c);
+SELECT refusal(:a), refusal(:b), refusal(:c);
 
 -- A redriven job still belongs to the role.
 RESET ROLE;

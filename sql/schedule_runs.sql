@@ -89,12 +89,12 @@ SELECT jobq.test_reset();
 -- A schedule passes enqueue options to its jobs, and jitter spreads their start times.
 SELECT jobq.unschedule('s');
 SELECT jobq.test_clock(date_trunc('hour', now(), 'UTC') + '70 min' - now()) > now();
-SELECT jobq.schedule('s', '@hourly', 'q', group_key => 'g', timeout => '1 min', expires_in => '1 h',
+SELECT jobq.schedule('s', '@hourly', 'q', group_key => 'g', timeout => '1 min', expires_in => '10 h',
 	headers => '{"tenant": 7}', jitter => '30 days', missed => 'all') > now();
 CALL tick('9 h 1 s');
 SELECT count(*), count(DISTINCT coalesce(d.visible_at, j.created)) AS starts, min(j.group_key),
 	min(j.timeout), min(j.headers ->> 'tenant'), min(j.headers ->> 'schedule'),
-	bool_and(j.expires - d.visible_at = '1 h')
+	bool_and(j.expires - d.visible_at = '10 h')
 FROM jobq_internal.job j LEFT JOIN jobq_internal.delayed d ON d.job_id = j.id;
 SELECT jobq.schedule('t', '@hourly', 'q', headers => '[]');
 SELECT jobq.schedule('t', '@hourly', 'q', jitter => '-1 s');

@@ -83,12 +83,12 @@ SELECT cron, outcome(format('SELECT jobq.schedule_next(%L)', cron))
 	FROM unnest(ARRAY[
 		'60 * * * *', '* 24 * * *', '* * 0 * *', '* * 32 * *', '* * * 13 *', '* * * * 8',
 		'-1 * * * *', '1.5 * * * *', '99999999999 * * * *', '* * * foo *', '* * * * monday',
-		'* * * * L', 'L * * * *', '* * L-3 * *', '* * ? * *', '* * * * 5#2', '* * * * 1-5L',
+		'* * * * L', 'L * * * *', '* * L-3 * *', '* ? * * *', '* * * * 5#2', '* * * * 1-5L',
 		'30-10 * * * *', '* * * * fri-mon', '*/0 * * * *', '*/90 * * * *', '*/x * * * *',
 		'1- * * * *', '1,,2 * * * *', ', * * * *', '** * * * *', '0 0 31 2 *', '0 0 30,31 feb *',
 		'0 0 31 4,6,9,11 *', '', '   ', '* * * *', '0 * * * * *', '@fortnightly', '@reboot',
 		'every', 'every 5', 'every 0 seconds', 'every x minutes', 'every 3 days',
-		'every 99999999999 s', 'every 400 hours hours', 'every 9000 hours', 'at', 'at noon',
+		'every 99999999999 s', 'every 4 hours sharp', 'every 9000 hours', 'at', 'at noon',
 		'at 2027-02-30 10:00', 'at 2027-01-01', 'at 2027-01-01 24:00', 'at 2027-01-01 10:00 CET',
 		'at 2027-01-0110:00']) cron;
 \pset format aligned

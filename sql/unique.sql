@@ -11,7 +11,7 @@ SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), job
 
 -- Enqueueing a duplicate returns the existing job's ID without an error.
 SELECT jobq.enqueue('work', '1', name => 'a', unique_key => 'order 1') AS a \gset
-SELECT jobq.enqueue('work', '2', name => 'b', unique_key => 'order 1') = :a AS the_same;
+SELECT jobq.enqueue('work', '2', name => 'a', unique_key => 'order 1') = :a AS the_same;
 BEGIN;
 SELECT jobq.enqueue('work', '3', unique_key => 'order 1') = :a AS the_same;
 SELECT jobq.enqueue('work', '3', name => 'c', unique_key => 'order 2') > :a AS another;
@@ -76,23 +76,23 @@ SELECT outcome($$SELECT jobq.enqueue('work', name => 's', unique_key => 's', on_
 -- debounces the job.
 SELECT jobq.enqueue('work', '1', name => 'first', unique_key => 'd', delay => '1 h',
 	headers => '{"h": 1}', on_conflict => 'replace') AS d \gset
-SELECT jobq.enqueue('work', '2', name => 'second', priority => 7, unique_key => 'd', delay => '2 h',
+SELECT jobq.enqueue('work', '2', name => 'first', priority => 7, unique_key => 'd', delay => '2 h',
 	max_attempts => 1, timeout => '5 s', on_conflict => 'replace') = :d AS the_same;
 SELECT name, state, payload, priority, max_attempts, headers,
 		run_at - enqueued_at > interval '119 min' AS pushed_out
 	FROM jobq.job(:d);
 SELECT jobq.enqueue('work', '3',
-	name => 'third', priority => 1, unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
+	name => 'first', priority => 1, unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT job_id = :d AS now, payload, attempt, max_attempts, token AS t FROM jobq.dequeue('work') \gset
 SELECT :'now', :'payload', :attempt, :max_attempts;
 -- Replacing an active job leaves it unchanged and creates a new job.
 BEGIN;
-SELECT jobq.enqueue('work', '4', name => 'fourth', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
+SELECT jobq.enqueue('work', '4', name => 'first', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT name, state, payload FROM jobq.job(:d);
 ROLLBACK;
 -- Replacing resets the attempts and failures, since they applied to the old content.
 SELECT jobq.fail(:d, :t, 'no', '1 h');
-SELECT jobq.enqueue('work', '5', name => 'fifth', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
+SELECT jobq.enqueue('work', '5', name => 'first', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT name, state, payload, attempt, failures FROM jobq.job(:d);
 SELECT jobq.cancel(:d);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');

@@ -61,10 +61,11 @@ jobq_sql "
 	SELECT FROM jobq.schedule('roll up', 'every 1 seconds', 'rollup', missed => 'all')"
 
 say "$sales sales enqueued by a trigger; one in 200 is invalid, one in 50 is rolled back"
-echo '   "retrying" and "dead" events, as psql receives them:'
-# Listen for events. psql prints notifications only after a statement, so keep sending it queries.
-setsid bash -c '{ echo "LISTEN jobqevents_sales;"; while sleep 0.3; do echo "SELECT;"; done; } | psql -X -q -A -t 2>&1 |
-	sed -u -n "s/^Asynchronous notification .\([^ ]*\). with payload .\(.*\). received.*/          \1  \2/; s/^\(.\{150\}\).*/\1 .../; /jobqevents/p"' &
+echo '   "retrying" and "dead" events:'
+setsid bash -c 'position=NULL; while sleep 0.3; do
+	while IFS="|" read -r at event; do position=$at && echo "          $event"; done < <(psql -XAtc "
+		SELECT position, concat_ws(chr(32), event, job_id, left(error, 100)) FROM jobq.events($position)")
+done' &
 pids[1]=$!
 disown "$!"
 
@@ -116,7 +117,7 @@ while :; do
 done
 client=0
 wait "${pids[0]}" || client=$?
-# Give the listener time to print the last events.
+# Give the subscriber time to print the last events.
 sleep 0.7
 kill_workers
 pids=()

@@ -504,8 +504,7 @@ jobq_redrive(PG_FUNCTION_ARGS)
 	RedriveState state;
 
 	arg_not_null(fcinfo, 0, "queue");
-	max_jobs =
-		arg_int32_range(fcinfo, 3, "max_jobs", PG_INT32_MAX, 1, JOBQ_MAX_ARRAY_LENGTH);
+	max_jobs = arg_int32_range(fcinfo, 3, "max_jobs", PG_INT32_MAX, 1, JOBQ_MAX_ARRAY_LENGTH);
 	queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	if (PG_ARGISNULL(2))
 		PG_RETURN_INT64(0);

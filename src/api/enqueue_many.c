@@ -529,8 +529,8 @@ insert_key_index_entries(EnqueueManyState *state)
 		CHECK_FOR_INTERRUPTS();
 		conflict = unique_key_find_conflicts(&unique, key->key);
 		if (!conflict && state->tmpl.unique_for > 0)
-			unique_key_reserve(&unique, key->key, state->ids[key->job_index], state->tmpl.name, state->tmpl.now,
-							   state->tmpl.unique_for);
+			unique_key_reserve(&unique, key->key, state->ids[key->job_index], state->tmpl.name,
+							   state->tmpl.now, state->tmpl.unique_for);
 	}
 	unique_key_end(&unique);
 	return !conflict;

@@ -66,7 +66,8 @@ jobq_fence(PG_FUNCTION_ARGS)
 		queues = SPI_datumTransfer(spi_value(0, 3, &isnull), false, -1);
 	}
 	spi_end(&scope);
-	key_scope_check("resource", DatumGetTextPP(values[0]), (RoleRef *) DatumGetPointer(role), queues);
+	key_scope_check("resource", DatumGetTextPP(values[0]), (RoleRef *) DatumGetPointer(role),
+					queues);
 	if (highest > token)
 		ereport(ERROR, (errcode(ERRCODE_JOBQ_LEASE_LOST),
 						errmsg("token " INT64_FORMAT " for resource \"%s\" is stale: the current "

@@ -47,7 +47,7 @@ PG_FUNCTION_INFO_V1(jobq_once_done);
  * updates, because an UPDATE would scan for the row and take predicate locks (see
  * store/store_scan.c).
  */
-#define INSERT_RECORD_SQL \
+#define INSERT_RECORD_SQL                                                              \
 	"INSERT INTO jobq_internal.once_record AS r (key, created, expires, role, queues)" \
 	" VALUES ($1, $2, $3, $4, $5) ON CONFLICT (key) DO "
 #define RECORD_TYPES TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, TEXTOID, INT4MULTIRANGEOID
@@ -81,12 +81,13 @@ insert_or_renew_record(OnceRecordState found, const text *key, TimestampTz now, 
 								  .expected = SPI_OK_INSERT,
 								  .nargs = 5,
 								  .argtypes = {RECORD_TYPES}};
-	static SpiStatement renew = {.sql = INSERT_RECORD_SQL
-								 "UPDATE SET created = $2, expires = $3, done = NULL, result = NULL,"
-								 " role = $4, queues = $5 WHERE r.expires <= $2",
-								 .expected = SPI_OK_INSERT,
-								 .nargs = 5,
-								 .argtypes = {RECORD_TYPES}};
+	static SpiStatement renew = {
+		.sql =
+			INSERT_RECORD_SQL "UPDATE SET created = $2, expires = $3, done = NULL, result = NULL,"
+							  " role = $4, queues = $5 WHERE r.expires <= $2",
+		.expected = SPI_OK_INSERT,
+		.nargs = 5,
+		.argtypes = {RECORD_TYPES}};
 	Datum values[] = {PointerGetDatum(key), TimestampTzGetDatum(now), TimestampTzGetDatum(expires),
 					  key_scope_role(), key_scope_queues()};
 
@@ -110,7 +111,8 @@ acquire_key(DbSlot *db, const text *key, int64 ttl, Jsonb **result)
 		CHECK_FOR_INTERRUPTS();
 		now = clock_now();
 		found = find_record(key, now, &record);
-	} while (found != ONCE_LIVE && !insert_or_renew_record(found, key, now, timestamp_add(now, ttl)));
+	} while (found != ONCE_LIVE &&
+			 !insert_or_renew_record(found, key, now, timestamp_add(now, ttl)));
 	if (found != ONCE_LIVE)
 		scheduler_request_task(TASK_DELETE_EXPIRED_ONCE_RECORDS, timestamp_add(now, ttl));
 	*result = record.result;
@@ -127,8 +129,9 @@ store_result(DbSlot *db, const text *key, const Jsonb *result)
 								  .nargs = 6,
 								  .argtypes = {RECORD_TYPES, JSONBOID}};
 	TimestampTz now = clock_now();
-	Datum args[] = {PointerGetDatum(key), TimestampTzGetDatum(now), TimestampTzGetDatum(now), 0, 0,
-					PointerGetDatum(result)};
+	Datum args[] = {
+		PointerGetDatum(key),   TimestampTzGetDatum(now), TimestampTzGetDatum(now), 0, 0,
+		PointerGetDatum(result)};
 	OnceRecord record;
 
 	xact_call_begin(db);

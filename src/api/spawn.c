@@ -236,7 +236,8 @@ spawn_children(FunctionCallInfo fcinfo, bool unless_cancelled)
 	queue = queue_by_id(lease->queue_id);
 	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY_UPDATE))
 		report_lease_lost(item.job_id);
-	if (!skip && !store_step_find(item.job_id, step, &ids) && !reuse_children(queue, &item, step, &ids))
+	if (!skip && !store_step_find(item.job_id, step, &ids) &&
+		!reuse_children(queue, &item, step, &ids))
 	{
 		spawn.parent.batch_queue_id = queue->id;
 		spawn.queue_name = CStringGetTextDatum(queue->name);

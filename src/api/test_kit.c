@@ -85,7 +85,8 @@ jobq_test_clock(PG_FUNCTION_ARGS)
 	int64 offset_usecs;
 
 	arg_not_null(fcinfo, 0, "ahead");
-	offset_usecs = interval_to_usecs_from(GetCurrentTimestamp(), PG_GETARG_INTERVAL_P(0), "ahead", 0, JOBQ_MAX_DELAY_USECS);
+	offset_usecs = interval_to_usecs_from(GetCurrentTimestamp(), PG_GETARG_INTERVAL_P(0), "ahead",
+										  0, JOBQ_MAX_DELAY_USECS);
 	set_clock_offset(db, offset_usecs, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
 	PG_RETURN_TIMESTAMPTZ(clock_now());
 }

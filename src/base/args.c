@@ -62,8 +62,9 @@ check_text_arg(text *value, const char *argname, int max_bytes)
 text *
 arg_text(FunctionCallInfo fcinfo, int argno, const char *argname, int max_bytes)
 {
-	return arg_is_null(fcinfo, argno) ? NULL
-							   : check_text_arg(PG_GETARG_TEXT_PP(argno), argname, max_bytes);
+	return arg_is_null(fcinfo, argno)
+			   ? NULL
+			   : check_text_arg(PG_GETARG_TEXT_PP(argno), argname, max_bytes);
 }
 
 /* Fetch a required bigint argument. Raises 22004 if it is NULL. */

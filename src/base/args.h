@@ -32,7 +32,8 @@ extern int32 arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *arg
 							 int32 default_value, int32 min, int32 max);
 extern int64 arg_interval(FunctionCallInfo fcinfo, int argno, const char *argname,
 						  int64 default_value, int64 min, int64 max);
-extern int64 arg_period(FunctionCallInfo fcinfo, int argno, const char *argname, int64 default_value, int64 min);
+extern int64 arg_period(FunctionCallInfo fcinfo, int argno, const char *argname,
+						int64 default_value, int64 min);
 extern GroupFilter arg_group_filter(FunctionCallInfo fcinfo, int argno);
 extern TimestampTz arg_run_at(FunctionCallInfo fcinfo, int argno, TimestampTz now);
 extern char **text_array_to_cstrings(ArrayType *array, const char *argname, int *n);

@@ -51,7 +51,8 @@ int64
 interval_to_usecs(const Interval *interval, const char *argname, int64 min, int64 max)
 {
 	int64 days = (int64) (interval->month % MONTHS_PER_YEAR) * DAYS_PER_MONTH + interval->day;
-	int64 hours = (int64) (interval->month / MONTHS_PER_YEAR) * HOURS_PER_YEAR + days * HOURS_PER_DAY;
+	int64 hours =
+		(int64) (interval->month / MONTHS_PER_YEAR) * HOURS_PER_YEAR + days * HOURS_PER_DAY;
 	int64 result = saturating_mul(hours, USECS_PER_HOUR);
 
 	if (pg_add_s64_overflow(result, interval->time, &result))

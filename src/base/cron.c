@@ -306,13 +306,14 @@ parse_every_expression(const char *expr_text, const char *duration, CronExpr *e)
 		DecodeInterval(fields, types, nfields, INTERVAL_FULL_RANGE, &type, &parts) != 0 ||
 		parts.tm_year != 0 || parts.tm_mon != 0 || parts.tm_mday != 0)
 		report_invalid_expression(
-			expr_text, "The word \"every\" must be followed by a number and a supported unit.", hint);
+			expr_text, "The word \"every\" must be followed by a number and a supported unit.",
+			hint);
 	e->interval_secs = parts.tm_usec / USECS_PER_SEC;
 	if (e->interval_secs < 1 || e->interval_secs > MAX_INTERVAL_SECS ||
 		parts.tm_usec % USECS_PER_SEC != 0)
 		report_invalid_expression(
-			expr_text, "The interval must be a whole number of seconds, between 1 second and 366 days.",
-			hint);
+			expr_text,
+			"The interval must be a whole number of seconds, between 1 second and 366 days.", hint);
 	e->kind = CRON_EVERY;
 }
 

@@ -683,7 +683,8 @@ transition_expire(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int3
 
 	if (steps_exist(queue, DatumGetInt64(slot_value(job, Anum_job_id))))
 		mark_dead(tables, queue, job, &attempt, "expired",
-				  cstring_to_text("the workflow's TTL passed after it had saved a step"), NULL, true);
+				  cstring_to_text("the workflow's TTL passed after it had saved a step"), NULL,
+				  true);
 	else
 		(void) transition_finish(tables, queue, job, OUTCOME_EXPIRED, &attempt);
 }

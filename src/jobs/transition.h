@@ -104,7 +104,8 @@ extern TupleTableSlot *transition_read_job(JobTables *tables, Snapshot snapshot,
 										   ItemPointer hint);
 extern bool transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 							  JobOutcome outcome, const JobAttempt *attempt);
-extern void transition_expire(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int32 attempts);
+extern void transition_expire(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+							  int32 attempts);
 extern bool transition_cancel_outgoing(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 									   const JobAttempt *attempt, const text *error);
 extern void transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *dead,

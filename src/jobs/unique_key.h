@@ -33,7 +33,7 @@ typedef struct UniqueKeyContext
 	bool has_reservations;
 
 	/* Results of the last lookup */
-	UniqueKeyOwner owner; /* job_id is 0 if the key has no live owner */
+	UniqueKeyOwner owner;   /* job_id is 0 if the key has no live owner */
 	const char *owner_name; /* name of the job that has or reserved the key; empty if none */
 	UniqueKeyConflicts conflicts;
 	TupleTableSlot *dead_row;

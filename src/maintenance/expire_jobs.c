@@ -124,7 +124,8 @@ finish_expired_jobs(ExpiredJobBatch *batch)
 		task_set_current_item(expired->job_id);
 		job = transition_read_job(&batch->tables, snapshot, expired->job_id, &expired->tid);
 		if (job)
-			transition_expire(&batch->tables, queue_by_id(expired->queue_id), job, expired->attempt);
+			transition_expire(&batch->tables, queue_by_id(expired->queue_id), job,
+							  expired->attempt);
 		task_set_current_item(0);
 	}
 	store_release_snapshot(snapshot);

@@ -261,8 +261,8 @@ static bool
 has_expired(const DueSchedule *sched, TimestampTz instant)
 {
 	return sched->has_ttl &&
-		   timestamp_add(instant, interval_to_usecs_from(instant, &sched->expires_in, "expires_in", 0,
-														 PG_INT64_MAX)) <= clock_now();
+		   timestamp_add(instant, interval_to_usecs_from(instant, &sched->expires_in, "expires_in",
+														 0, PG_INT64_MAX)) <= clock_now();
 }
 
 /*

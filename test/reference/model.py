@@ -503,7 +503,7 @@ class Model:
             alive = lease.extended_late and not (lease.group and lease.has_completed)
             self.lose(lease, timed_out=lease.until == lease.deadline and alive)
         for job in self.having(*WAITING):
-            if job.expires <= self.now and seen.get(job.id) in ("expired", "dead", None):
+            if job.expires <= self.now and seen.get(job.id) in ("expired", "dead"):
                 self.expire(job)
         while self.settle_one():
             pass
@@ -696,12 +696,13 @@ class Model:
 
     def reserve(self, job, running, length):
         """Reserves the job's unique key, and returns the reservation's start time (rule 11)."""
+        name = job.content.name
         if running and running.job != job.id:
-            both = [running, Reservation(job.id, running.end, running.end + length)]
+            both = [running, Reservation(job.id, running.end, running.end + length, name)]
             self.reservations[job.queue, job.key] = both
             return running.end
         end = max(self.now + length, running.end if running else 0)
-        self.reservations[job.queue, job.key] = [Reservation(job.id, self.now, end)]
+        self.reservations[job.queue, job.key] = [Reservation(job.id, self.now, end, name)]
         return self.now
 
     def open_batch(self, on_conflict="error", **arguments):

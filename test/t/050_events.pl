@@ -30,7 +30,7 @@ sub listener
 	return { session => $s, after => $after, payloads => [], events => [] };
 }
 
-# Collects the events that have arrived for a listener. Dies if a payload is not valid JSON.
+# Reads the new events of each queue that a listener has been notified about.
 sub receive
 {
 	my ($l) = @_;
@@ -39,12 +39,14 @@ sub receive
 		/^Asynchronous notification "jobqevents_([^"]*)" with payload "(.*)" received from server process/mg
 	  )
 	{
-		my ($queue, $payload) = ($1, $2);
-		my $data = JSON::PP->new->utf8->decode($payload);
-		push @{ $l->{payloads} }, $payload;
-		push @{ $l->{events} }, map {
-			{ %$_, queue => $data->{queue} }
-		} grep { $_->{position} > $l->{after} } @{ $data->{events} };
+		my ($queue, $position) = ($1, $2);
+		my $after = $l->{read}{$queue} // ($l->{after} || 'NULL');
+		push @{ $l->{payloads} }, $position;
+		my $events = JSON::PP->new->utf8->decode(
+			sql("SELECT coalesce(json_agg(e), '[]') FROM jobq.events($after, '$queue') e WHERE \"position\" <= $position"
+			));
+		push @{ $l->{events} }, map { +{ %$_, queue => $queue } } @$events;
+		$l->{read}{$queue} = $events->[-1]{position} if @$events;
 	}
 	return;
 }
@@ -78,17 +80,15 @@ subtest 'listeners receive every event, in batched notifications' => sub {
 		500, 'one event is sent per job, and only for the queue that has events enabled');
 	is( join(',', map { $_->{position} } @{ $l->{events} }),
 		sql('SELECT string_agg("position"::text, \',\') FROM jobq.events(max_events => 100000)'),
-		'notifications arrive in the same order as in events()');
+		'the notifications lead to every event, in order');
 	is(scalar(grep { $_->{event} ne 'waiting' || $_->{queue} ne 'q' } @{ $l->{events} }),
 		0, 'all events have the right type and queue');
 	cmp_ok(scalar @{ $l->{payloads} },
 		'<', 100, 'events are batched into fewer than 100 notifications');
-	is(scalar(grep { length($_) >= 8000 } @{ $l->{payloads} }),
-		0, 'each notification is under 8000 bytes');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
-subtest 'notification contents' => sub {
+subtest 'the contents of events and notifications' => sub {
 	my $l = listener('q');
 	sql(q{SELECT jobq.enqueue('q', '"secret"', name => E'a "b" \\\\ \t', group_key => 'größe',
 			max_attempts => 2) \gset
@@ -101,16 +101,12 @@ subtest 'notification contents' => sub {
 	is($e{retrying}{error}, "line 1\nline 2", 'the event includes the error');
 	is($e{retrying}{name}, "a \"b\" \\ \t", 'the event includes the job name');
 	is($e{retrying}{group_key}, "gr\xf6\xdfe", 'the event includes the group key');
-	cmp_ok($e{retrying}{delay}, '==', 3600, 'the event includes the retry delay in seconds');
+	is($e{retrying}{delay}, '01:00:00', 'the event includes the retry delay');
 	is( "$e{retrying}{attempt} $e{retrying}{max_attempts}",
 		'1 2',
 		'the event includes attempt and max_attempts');
-	like(
-		$e{retrying}{at},
-		qr/^\d{4}-\d\d-\d\dT[\d:.]+\+00:00$/,
-		'the event has an ISO 8601 timestamp in UTC');
-	is(scalar(grep { /secret/ } @{ $l->{payloads} }),
-		0, 'notifications never include the job payload');
+	is(join(' ', @{ $l->{payloads} }) =~ s/[\d ]//gr,
+		'', 'a notification, which any role can receive, holds only a position');
 	sql(q{SELECT jobq.purge_queue('q', '{ready,delayed}')});
 };
 

@@ -218,6 +218,25 @@ subtest 'deleting a job releases its reservation' => sub {
 	is(sql($count), '1', 'it is enqueued');
 };
 
+subtest 'a duplicate that is not harmless is never dropped' => sub {
+	create_queue('named');
+	is( (   sqlstate_of(
+				$app, q{SELECT jobq.enqueue('named', unique_key => 'k', on_conflict => 'error')})
+		)[0],
+		'0A000',
+		"the sender rejects on_conflict => 'error'");
+	app(q{SELECT jobq.enqueue('named', name => n, unique_key => 'k', unique_for => '1 day')
+		FROM unnest('{welcome,welcome,invoice}'::text[]) n});
+	arrived('three jobs with one key arrive', 3);
+	is(sql(q{SELECT name FROM jobq.jobs WHERE queue = 'named'}), 'welcome',
+		'the first is enqueued');
+	like(
+		sql(q{SELECT error FROM jobq.outbox WHERE error IS NOT NULL}),
+		qr/^unique key "k" .* not named "invoice"\nHINT: Prefix[^\n]*$/,
+		'the other name is rejected');
+	sql(q{SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL});
+};
+
 subtest 'enqueue_many()' => sub {
 	is( app(q{SELECT ord, status FROM jobq.enqueue_many('orders', '["a", "b", null]')}),
 		"1|inserted\n2|inserted\n3|inserted",
@@ -294,8 +313,7 @@ subtest 'rejections preserve group order and unique key semantics' => sub {
 	create_queue('late');
 	app(q{SELECT jobq.enqueue('late', '3', group_key => 'g'),
 		jobq.enqueue('late', '4', unique_key => 'k', on_conflict => 'replace');
-		SELECT jobq.enqueue('late', '5',
-				group_key => 'other', unique_key => 'once', on_conflict => 'error')
+		SELECT jobq.enqueue('late', '5', group_key => 'other', unique_key => 'once')
 			FROM generate_series(1, 2)}
 	);
 	arrived('later jobs are received', 4);

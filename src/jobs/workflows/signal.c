@@ -399,7 +399,8 @@ signals_redrive(QueueInfo *queue, int64 job_id, bool reset_waits)
 								  .argtypes = {INT8OID}};
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_get_snapshot();
-	bool has_rows = find_inbox(step, snapshot, job_id) || store_step_count(job_id, STEP_KIND_WAIT) > 0;
+	bool has_rows =
+		find_inbox(step, snapshot, job_id) || store_step_count(job_id, STEP_KIND_WAIT) > 0;
 	Datum value = Int64GetDatum(job_id);
 
 	store_release_snapshot(snapshot);

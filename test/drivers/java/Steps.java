@@ -264,7 +264,7 @@ public class Steps {
 
 	private static List<String> listenEvents(Connection a, Connection b) throws SQLException {
 		PGNotification n = heard(b, a, "jobqevents_loud", "loud");
-		return row(n.getName(), n.getParameter().contains("\"waiting\""));
+		return row(n.getName(), n.getParameter().matches("\\d+"));
 	}
 
 	private static final Map<String, Written> WRITTEN = Map.of(

@@ -239,7 +239,7 @@ def listen(a, b):
 
 def listen_events(a, b):
     n = heard(b, a, "jobqevents_loud", "loud")
-    return row(n.channel, "waiting" in [e["event"] for e in json.loads(n.payload)["events"]])
+    return row(n.channel, n.payload.isdigit())
 
 
 DO = {

@@ -190,7 +190,9 @@ function filterPanel(values, filter, queues) {
 // Warns if the period extends further back than a queue's retention setting.
 function retentionNotice(scan, queues, setting, jobs) {
 	const age = Math.floor(epochSeconds(scan.startedAt) - scan.filter.since);
-	const affected = queues.filter((q) => scan.queues.includes(q.queue) && age > (q[setting] ?? Infinity));
+	const affected = queues.filter(
+		(q) => scan.queues.includes(q.queue) && age > (q[setting] ?? Infinity),
+	);
 	if (affected.length === 0) return null;
 	const retentions = affected.map(
 		(q) => `${q.queue} (${q[setting] ? formatDuration(q[setting]) : 'none'})`,

@@ -40,7 +40,8 @@ export function noHistoryNotice(queues) {
 
 // Returns true if a retention setting may have deleted jobs that finished in the chosen range.
 const isRetentionTooShort = (q, setting) =>
-	(q[setting] ?? Infinity) < Math.min(rangeSeconds(), epochSeconds(q.clock) - epochSeconds(q.created_at));
+	(q[setting] ?? Infinity) <
+	Math.min(rangeSeconds(), epochSeconds(q.clock) - epochSeconds(q.created_at));
 
 const RETENTION_SETTINGS = {
 	completed: ['keep_completed'],
