@@ -31,7 +31,6 @@ import { IF_QUEUE_EXISTS } from './queues';
 
 const PAGE_SIZE = 100;
 const MAX_PAGE_SIZE = 1000;
-const MAX_REDRIVE_JOBS = 1000000;
 
 const LIST_OPTIONS: OptionTable = {
 	...defineOptions({
@@ -293,7 +292,7 @@ export interface RetryDeadJobsOptions {
 	jobIds?: readonly string[];
 	/** Retry only jobs with this `errorKind`, as found in `JobInfo`. */
 	errorKind?: string;
-	/** The maximum number of jobs to retry. The default and upper limit is 1,000,000. */
+	/** The maximum number of jobs to retry. Defaults to all. */
 	maxJobs?: number;
 	/**
 	 * Whether workflows keep their completed steps. With `false`, every step runs again. Defaults
@@ -323,8 +322,7 @@ export async function retryDeadJobs(
 	const values = [asText(queue, 'queue')];
 	if (Array.isArray(options.jobIds)) options.jobIds.forEach(jobIdParam);
 	// Make a single call. A loop might never finish, because retried jobs can fail again.
-	const { maxJobs = MAX_REDRIVE_JOBS } = options;
-	const args = appendNamedArguments('$1::text', values, { ...options, maxJobs }, REDRIVE_OPTIONS);
+	const args = appendNamedArguments('$1::text', values, options, REDRIVE_OPTIONS);
 	const sql = `SELECT jobq.redrive(${args})::text AS value ${IF_QUEUE_EXISTS}`;
 	return Number((await queryValue(db, sql, values)) ?? 0);
 }
