@@ -82,8 +82,8 @@ def test_task_is_stored_and_completed_as_a_job():
     assert value(result) == "confirmed to ada@example.org"
     becomes(result, "completed")
     assert jobs(result, "queue, name, worker") == [("celery", "shop.confirm", MAIN)]
-    settings = sql("SELECT on_dead, keep_completed FROM jobq.queues WHERE queue = 'celery'")
-    assert settings == [("skip", datetime.timedelta(hours=1))]
+    query = "SELECT on_dead, keep_completed, keep_dead FROM jobq.queues WHERE queue = 'celery'"
+    assert sql(query) == [("skip", datetime.timedelta(hours=1), datetime.timedelta(days=30))]
 
 
 def test_headers_and_large_messages_arrive_unchanged():
@@ -252,6 +252,33 @@ def test_group_without_acks_late_warns_once(start, tmp_path):
     value(sent[-1])
     kill(worker)
     assert (tmp_path / "log").read_text().count("set task_acks_late") == 1
+
+
+@pytest.mark.versions
+@pytest.mark.parametrize(
+    ("broker", "settings", "task_options", "starts"),
+    [
+        (URL, {}, {}, False),
+        (URL, {}, {"acks_late": True}, True),
+        (URL, {"CELERY_TASK_ACKS_LATE": False}, {}, True),
+        (URL, {"CELERY_TASK_ANNOTATIONS": {"*": {"acks_late": True}}}, {}, True),
+        ("memory://", {}, {}, True),
+    ],
+)
+def test_worker_exits_if_tasks_acknowledge_early_by_default(broker, settings, task_options, starts):
+    program = f"""
+import celery, celery.signals, jobq.celery, os
+app = celery.Celery(broker={broker!r})
+app.config_from_object({settings!r}, namespace="CELERY")
+app.task(name="charge", **{task_options!r})(lambda: None)
+celery.signals.worker_ready.connect(lambda **details: os._exit(0), weak=False)
+app.worker_main(["--quiet", "worker", "-P", "solo", "-Q", "startup", "--without-mingle"])
+"""
+    worker = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, timeout=LIMIT, check=False
+    )
+    refused = "task charge is acknowledged before it runs" in worker.stderr
+    assert (worker.returncode, refused) == ((0, False) if starts else (1, True)), worker.stderr
 
 
 def test_beat_sends_periodic_tasks(start):

@@ -4,6 +4,7 @@ import datetime
 import threading
 from unittest import mock
 
+import jobq
 from asgiref.local import Local
 from asgiref.sync import sync_to_async
 from django.core.management import call_command
@@ -139,6 +140,8 @@ class Isolation:
         self.assertEqual(HOOKS_CALLED, [])
 
     def test_timed_out_task_does_not_share_its_transaction(self):
+        jobq.alter_queue(connection, "default", on_dead="skip")
+        self.addCleanup(jobq.alter_queue, connection, "default", on_dead="block")
         late, _ = outlive_timeout.enqueue(), order_after_timeout.enqueue()
         call_command("jobq_worker", "--queue=default=2", "--max-jobs=2", verbosity=0)
         self.assertEqual(reloaded(late).status, "FAILED")

@@ -143,12 +143,15 @@ class RunTasks:
         self.assertIn("os.getpid is not a task", jobq.get_job(connection, other).last_error)
         self.assertEqual(reloaded(last).status, "SUCCESSFUL")
 
-    def test_failed_atomic_task_rolls_back_and_its_group_continues(self):
+    def test_failed_atomic_task_rolls_back_and_blocks_its_group(self):
         refund, payment = charge.enqueue("ada", -1), charge.enqueue("ada", euro=1)
         run_tasks()
         self.assertEqual(reloaded(payment).attempts, 0)
         run_tasks(ahead="1 hour")
         self.assertEqual((reloaded(refund).status, refund.attempts), ("FAILED", 5))
+        self.assertEqual((reloaded(payment).status, Order.objects.count()), ("READY", 0))
+        jobq.unblock_group(connection, "billing", "ada", head="skip")
+        run_tasks()
         self.assertEqual((reloaded(payment).status, Order.objects.count()), ("SUCCESSFUL", 1))
         self.assertEqual(rows("SELECT * FROM jobq.verify()"), [])
 
@@ -198,9 +201,9 @@ class InTransaction(RunTasks, TestCase):
                 " WHERE max_attempts = 1 ORDER BY queue"
             ),
             [
-                ("billing", "skip", "00:00:30", "7 days"),
-                ("default", "skip", "00:00:30", "7 days"),
-                ("new", "skip", "00:01:00", "1 day"),
+                ("billing", "block", "00:00:30", "7 days"),
+                ("default", "block", "00:00:30", "7 days"),
+                ("new", "block", "00:01:00", "1 day"),
             ],
         )
 

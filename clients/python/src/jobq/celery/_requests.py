@@ -21,6 +21,7 @@ from .._job.error_text import format_headline
 from .._job.outcomes import COMPLETED, Fail, Outcome, Release
 from .._job.run import JobRun
 from ._errors import failure_text
+from ._startup import require_ack_setting
 
 REVOKED = Fail("The task was revoked or has expired.", retry=False)
 
@@ -99,6 +100,7 @@ class Delivery(JobRun):
 
 
 def connect_signals() -> None:
+    signals.worker_init.connect(require_ack_setting)
     signals.worker_init.connect(_enable_mingle)
     signals.worker_init.connect(_record_node_name)
     signals.task_received.connect(_track_request)

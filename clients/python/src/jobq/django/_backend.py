@@ -32,8 +32,7 @@ from .._text import Interval
 from . import _interface, _stored
 from ._interface import TaskResult, TaskResultStatus, normalize_json
 
-# Django tasks aren't retried by default, and users don't expect a failed task to block others.
-QUEUE_DEFAULTS = {"max_attempts": 1, "on_dead": "skip"}
+QUEUE_DEFAULTS = {"max_attempts": 1}  # Django tasks aren't retried by default
 MIDDLEWARE_OPTIONS = ("around_job", "around_enqueue")
 
 
@@ -97,8 +96,7 @@ class Backend(_interface.BaseTaskBackend):
     - `reuse_threads`: set it to `True` to reuse the worker's threads and honor `CONN_MAX_AGE`, as a
       WSGI server does. Thread-locals and connection state then outlive a task.
     - `around_job` and `around_enqueue`: lists of dotted paths to middleware.
-    - Any setting of `jobq.create_queue`. New queues default to `max_attempts=1` and
-      `on_dead="skip"`.
+    - Any setting of `jobq.create_queue`. New queues default to `max_attempts=1`.
     """
 
     task_class = Task
