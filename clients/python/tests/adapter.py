@@ -422,6 +422,13 @@ def without_times(info: Any) -> dict[str, Any]:
     return {name: value for name, value in vars(info).items() if not name.endswith("_at")}
 
 
+def result_of(info: Any) -> Any:
+    try:
+        return info.result
+    except jobq.ResultDropped:
+        return None
+
+
 def summary(call: str, value: Any) -> Any:
     if call == "list_jobs":
         return [job.payload for job in value]
@@ -452,8 +459,9 @@ def summary(call: str, value: Any) -> Any:
             "has_oldest": value.oldest_ready_age is not None,
         }
     if isinstance(value, jobq.JobInfo):
-        names = ("queue", "name", "state", "ended", "attempt", "result", "last_error", "error_kind")
-        return {"id": str(value.id), **{name: getattr(value, name) for name in names}}
+        names = ("queue", "name", "state", "ended", "attempt", "last_error", "error_kind")
+        result = {"result": result_of(value), "result_dropped": value.result_dropped}
+        return {"id": str(value.id), **result, **{name: getattr(value, name) for name in names}}
     return str(value) if call == "find_job" and value else value
 
 

@@ -17,7 +17,9 @@ def test_perform_starts_from_a_checkpoint_and_reports_new_ones():
     @jobq.job(queue="unused")
     def export(payload, job):
         job.checkpoint["page"] += 1
-        job.save_checkpoint((job.checkpoint["page"], datetime.date(2030, 1, 2)))
+        job.save_checkpoint((job.checkpoint["page"], "2030-01-02"))
+        with pytest.raises(TypeError, match=r"checkpoint\[0\] has type date.*isoformat"):
+            job.save_checkpoint([datetime.date(2030, 1, 2)])
         return job.checkpoint
 
     saved = []

@@ -100,7 +100,7 @@ def test_definition_debounces_only_jobs_with_a_unique_key(db, queue):
         queue=queue, unique_key=lambda key: key, on_conflict="replace", delay="1 h", max_delay="2 h"
     )(index)
     assert debounced.enqueue(db, 1) == debounced.enqueue(db, 1)
-    assert debounced.enqueue(db, None) != debounced.enqueue(db, None, run_at="2050-01-01 0:00+0")
+    assert debounced.enqueue(db, None) != debounced.enqueue(db, None, run_at="2050-01-01 00:00Z")
     assert jobq.job(queue=queue)(index).enqueue(db, 1, unique_key=1, on_conflict="skip") == 0
 
 

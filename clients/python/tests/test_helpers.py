@@ -37,13 +37,13 @@ def test_perform_supports_steps_signals_and_transactions(db, queue):
 
     @jobq.job(queue=queue, tx=lambda: None)
     def write(payload, job, tx):
-        return tx
+        return tx.execute("SELECT 7").fetchone()[0]
 
     result = asyncio.run(order.perform({"n": [1, 2]}, signals={"paid": "yes"}))
     assert result == [{"n": [1, 2]}, 17, "yes", None]
-    assert write.perform(1, db) is db
+    assert write.perform(1, db) == 7
     with pytest.raises(TypeError, match="needs a transaction"):
-        write.perform(1).execute("SELECT 1")
+        write.perform(1)
 
 
 def test_perform_supports_child_jobs_and_any_of():

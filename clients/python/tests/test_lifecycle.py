@@ -16,7 +16,7 @@ import jobq
 
 
 def test_first_run_sees_the_same_values_as_a_replay(db, queue, jobs):
-    value = {"long": (1e16, 1.0, -0.0, 1e-7, 10**30), "é": {"b": 1, "a": 2}, 1: "old", "1": "new"}
+    value = {"long": (1e16, 1.0, -0.0, 1e-7, 10**30), "é": {"b": 1, "a": 2}, "1": "one"}
     seen = []
 
     @jobq.job(queue=queue)

@@ -59,9 +59,11 @@ def test_invalid_suspend_or_cool_down_fails_the_job(db, queue, jobs):
 def test_log_buffer_drops_the_oldest_lines_on_overflow():
     run = JobRun(1, "1", "job", "queue", None)
     run.writer = InMemoryWriter({}, None, None)
-    run.buffer_update(map(str, range(100_001)), None)
+    run.buffer_update(list(map(str, range(100_007))), None)
     lines, _ = run.updates.take_log()
-    assert (lines[0], lines[-1]) == ("1", "100000")
+    assert (lines[0], lines[-2]) == ("7", "100006")
+    assert "dropped 7 earlier log lines" in lines[-1]
+    assert run.updates.take_log() == ([], None)
 
 
 def test_create_queue_supports_every_setting_and_preserves_omitted_ones(db, queue):

@@ -1,5 +1,6 @@
 """Checks that a schedule with a default name never moves to another queue, even in a race."""
 
+import asyncio
 import concurrent.futures
 
 import psycopg
@@ -7,16 +8,34 @@ import pytest
 from conftest import until
 
 import jobq
+from jobq._client import declared_schedules
 
 LEAP_DAY = "0 0 29 2 *"
 
 
 @pytest.fixture
-def digest(db, queue):
+def digest(db, queue, monkeypatch):
+    # Each call stands for a separate process.
+    monkeypatch.setattr(declared_schedules, "declare", lambda name, contents, save: save)
     jobq.create_queue(db, f"{queue}-b")
     yield jobq.job(queue=queue, name=queue)(lambda payload: None)
     assert [schedule.payload for schedule in jobq.list_schedules(db, queue)] == ["kept"]
     jobq.unschedule(db, queue)
+
+
+def test_a_call_in_progress_already_reserves_the_default_name(queue):
+    report = jobq.job(queue=queue, name=queue)(lambda payload: None)
+
+    async def declare_both():
+        async with await psycopg.AsyncConnection.connect(autocommit=True) as db:
+            calls = [report.schedule(db, LEAP_DAY, region) for region in ("eu", "us", "eu")]
+            outcomes = await asyncio.gather(*calls, return_exceptions=True)
+            await jobq.unschedule(db, queue)
+            return outcomes
+
+    first, second, same = asyncio.run(declare_both())
+    assert first is same is None
+    assert "already declared a different schedule" in str(second)
 
 
 def test_creating_the_same_schedule_concurrently_in_another_queue_fails(db, queue, digest):

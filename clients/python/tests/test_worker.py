@@ -140,7 +140,8 @@ def test_job_completes_even_if_its_result_cannot_be_stored(db, queue, jobs, resu
     give.enqueue_many(db, [0, 1, 2])
     with working(give):
         assert jobs.states() == ["completed"] * 3
-    assert jobs.column("result") == [0, None, 2]
+    first, dropped, last = jobs.column("result")
+    assert (first, list(dropped), last) == (0, ["jobq_dropped"], 2)
 
 
 def test_handler_exception_determines_the_job_outcome(db, queue, jobs):
@@ -387,7 +388,7 @@ def test_signal_resumes_a_job_without_repeating_its_steps(db, queue, jobs):
     @jobq.job(queue=queue)
     def order_in_thread(payload, job):
         receipt = job.step("charge", lambda: ran.append("charge") or {"receipt": 17})
-        assert job.suspend("past", run_at="2000-01-01") is None
+        assert job.suspend("past", run_at="2000-01-01T00:00Z") is None
         return [receipt, job.suspend("paid"), job.suspend("never", timeout="0")]
 
     ids = [order.enqueue(db, 1), order_in_thread.enqueue(db, 1)]

@@ -100,8 +100,8 @@ async def steps(job: jobq.Job) -> None:
         return Mail("ada")
 
     assert_type(await job.step("count", count), int)
-    assert_type(await job.step("pair", pair), list[Any])
-    assert_type(await job.step("mail", lambda: mail()), dict[str, Any])
-    (await job.step("now", now)).isoformat()  # type: ignore[attr-defined]
+    assert_type(await job.step("pair", pair), tuple[int, int])
+    assert_type(await job.step("mail", lambda: mail(), returns=Mail), Mail)
+    assert_type(await job.step("now", now), datetime.datetime)
     assert_type(await job.step("sync", datetime.datetime.now), Any)
     assert_type(job.step("untyped", lambda: json.loads("1")), Any)

@@ -10,7 +10,7 @@ import datetime
 import decimal
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any
 
 Interval = str | datetime.timedelta
@@ -32,9 +32,24 @@ def interval(value: Interval) -> str:
     )
 
 
-def timestamp(value: str | datetime.datetime) -> str:
-    """Formats a timestamp. As usual in Python, a naive datetime is treated as local time."""
-    return value.astimezone().isoformat() if isinstance(value, datetime.datetime) else value
+_ISO_TIME = re.compile(
+    r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d(:?\d\d)?)", re.ASCII | re.IGNORECASE
+)
+
+
+def timestamp(value: object, name: str) -> str:
+    """Formats a timestamp. As usual in Python, a naive datetime is treated as local time.
+
+    The server would read other text in its own time zone and date style, so we refuse that.
+    """
+    if isinstance(value, datetime.datetime):
+        return value.astimezone().isoformat()
+    if isinstance(value, str) and _ISO_TIME.fullmatch(value):
+        return value
+    raise (ValueError if isinstance(value, str) else TypeError)(
+        f"{name} must be a datetime, or an ISO 8601 time with an offset, such as"
+        f" '2030-01-31T09:00:00Z' or '2030-01-31 09:00+01:00', not {value!r}"
+    )
 
 
 def array_literal(values: Iterable[object]) -> str:
@@ -48,34 +63,31 @@ def _quote_element(text: str) -> str:
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def _to_json_value(value: object) -> Any:
-    """Converts types that `json` can't serialize, such as dataclasses, models and datetimes."""
-    import pydantic_core
-
-    def reject(unknown: object) -> None:
-        raise TypeError(
-            f"a value of type {type(unknown).__name__} is not JSON-serializable. Pass plain JSON"
-            " values, a dataclass or a pydantic model"
-        )
-
-    if isinstance(value, Iterator):  # serializing would consume it
-        reject(value)
-    return pydantic_core.to_jsonable_python(value, fallback=reject)
+# A SQL_ASCII database cannot decode Unicode escapes, so we only use them for lone surrogates.
+_encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
+_FINAL_EXPONENT = re.compile(r"e\+\d+(?:[,\]}]|$)")
+# A pattern that matched a whole string would need memory for each of its characters.
+_ESCAPE_QUOTE_OR_LARGE_FLOAT = re.compile(r'\\.|"|(\d(?:\.\d{1,17})?e\+\d+)')
 
 
-_encode = json.JSONEncoder(default=_to_json_value, allow_nan=False, separators=(",", ":")).encode
-_STRING_OR_LARGE_FLOAT = re.compile(r'"(?:[^"\\]|\\.)*"|([\d.]+e\+\d+)')
-
-
-def _expand_large_float(match: re.Match[str]) -> str:
-    return f"{decimal.Decimal(match[1]):.1f}" if match[1] else match[0]
+def _expand_large_floats(text: str) -> str:
+    """jsonb would turn 1e+22 into an integer. Adding a fractional part keeps it a float."""
+    parts, copied_to, in_string = [], 0, False
+    for match in _ESCAPE_QUOTE_OR_LARGE_FLOAT.finditer(text):
+        in_string ^= match[0] == '"'
+        if match[1] and not in_string:
+            parts += [text[copied_to : match.start()], f"{decimal.Decimal(match[1]):.1f}"]
+            copied_to = match.end()
+    return "".join([*parts, text[copied_to:]])
 
 
 def to_json(value: object) -> str:
-    """Serializes a value, such as a payload or result, to compact JSON."""
+    """Serializes plain JSON values compactly. For the application's values, use `to_jsonb`."""
     text = _encode(value)
-    # jsonb would turn 1e+22 into an integer. Adding a fractional part keeps it a float.
-    return _STRING_OR_LARGE_FLOAT.sub(_expand_large_float, text) if "e+" in text else text
+    if not text.isascii():
+        text = _SURROGATE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
+    return _expand_large_floats(text) if "e+" in text and _FINAL_EXPONENT.search(text) else text
 
 
 def from_json(text: str) -> Any:

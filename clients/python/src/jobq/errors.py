@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
-from typing import Any, Literal, NamedTuple
+from collections.abc import Iterator
+from typing import Any, Literal
 
 from ._checks import check_options
 from ._literals import ChildState
 from ._text import Interval, interval
+
+DROPPED_KEY = "jobq_dropped"  # in a stored result, says why the real one is missing
 
 _TIME_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds")
 
@@ -94,6 +98,34 @@ class StepFailed(Discard):
         return str(self.args[1])
 
 
+class ResultDropped(Discard):
+    """Raised when you read the result of a job that completed, but whose result was not stored.
+
+    The result was too large, or was not JSON-serializable. To check without raising, read
+    `result_dropped`. A retry would not bring the result back, so if this error leaves a handler,
+    the job is marked dead.
+
+    Attributes:
+        job_id: The ID of the job whose result is missing.
+        reason: Why the result was dropped. It is empty if the queue's size limit left no room.
+    """
+
+    def __init__(self, job_id: int, reason: str) -> None:
+        self.job_id = job_id
+        self.reason = reason
+        super().__init__(job_id, reason)  # pickle calls the constructor with these
+
+    def __str__(self) -> str:
+        suffix = f": {self.reason}" if self.reason else ""
+        return f"job {self.job_id} completed, but its result was dropped{suffix}"
+
+
+def dropped_reason(result: object) -> str | None:
+    """Returns why a result was dropped, given what is stored for it, or None if it was not."""
+    reason = result.get(DROPPED_KEY) if isinstance(result, dict) else None
+    return reason if isinstance(reason, str) else None
+
+
 class Suspended(BaseException):
     """Raised to exit a handler that has to wait for a signal or for child jobs.
 
@@ -108,7 +140,8 @@ class Suspended(BaseException):
         )
 
 
-class Child(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class Child:
     """A child job's outcome, as listed in `ChildFailed`."""
 
     id: int
@@ -116,9 +149,15 @@ class Child(NamedTuple):
     state: ChildState
     """One of `"completed"`, `"dead"`, `"cancelled"`, `"expired"` or `"deleted"`."""
     result: Any
-    """The handler's return value, if the job has completed."""
+    """The handler's return value, if the job has completed. May raise `ResultDropped`."""
     error: str | None
     """The error message, if the child is dead. It is shortened if many children have failed."""
+    result_dropped: str | None = None
+    """Why the result could not be stored, or `None`."""
+
+    def __iter__(self) -> Iterator[Any]:
+        """Unpacks to `id`, `state`, `result` and `error`."""
+        return iter((self.id, self.state, self.result, self.error))
 
 
 class ChildFailed(Exception):

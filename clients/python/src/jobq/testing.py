@@ -25,7 +25,7 @@ from ._text import Interval
 from ._worker.handler_registry import Definitions
 from ._worker.inline import run_inline
 from ._worker.worker import Worker, find_jobs
-from .errors import Discard, RetryIn, unwrap_exception_group
+from .errors import Discard, ResultDropped, RetryIn, unwrap_exception_group
 
 P = TypeVar("P")
 JobSources = Iterable[types.ModuleType | Definition[Any]]
@@ -63,8 +63,7 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
     check_definition("job", job)
 
     def read(rows: drivers.Rows) -> list[P]:
-        payloads = [_text.from_json(row[0]) for row in rows]
-        return list(map(job.codec.convert, payloads)) if job.codec.convert else payloads
+        return [job.codec.restore(_text.from_json(text), text) for (text,) in rows]
 
     sql = (
         "SELECT payload::text FROM jobq.jobs WHERE queue = {} AND name = {}"
@@ -179,7 +178,8 @@ def _reraise_handler_errors(definitions: Definitions, ignore_errors: bool) -> It
         try:
             yield
         except BaseException as error:
-            if not isinstance(unwrap_exception_group(error), RetryIn | Discard):
+            cause = unwrap_exception_group(error)
+            if isinstance(cause, ResultDropped) or not isinstance(cause, RetryIn | Discard):
                 errors.append(error)
             raise
 

@@ -99,7 +99,7 @@ class Signals(TransactionTestCase):
         ):
             work(f"--queue=default={count}")
         self.assertEqual({stored(task).status for task in tasks}, {"SUCCESSFUL"})
-        for call in ("jobq.job(", "jobq._result_fits(", "jobq._complete_many("):
+        for call in ("jobq.job(", "jobq._complete_many("):
             self.assertEqual(sum(call in sql for sql in sent), 1, call)
 
     def test_atomic_task_that_cannot_begin_is_released_and_finishes_once(self):

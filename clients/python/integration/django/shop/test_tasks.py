@@ -132,13 +132,22 @@ class RunTasks:
         job = jobq.get_job(connection, int(result.id))
         self.assertEqual((job.state, job.attempt), ("delayed", 0))
 
+    def test_a_return_value_that_cannot_be_stored_raises_when_it_is_read(self):
+        results = [misbehave.enqueue("large"), misbehave.enqueue("object")]
+        run_tasks()
+        for result, reason in zip(results, ("max_payload_bytes", "JSON"), strict=True):
+            self.assertEqual(reloaded(result).status, "SUCCESSFUL")
+            self.assertIn(reason, repr(result))
+            with self.assertRaisesRegex(jobq.ResultDropped, reason):
+                _ = result.return_value
+
     def test_misbehaving_task_does_not_affect_other_tasks(self):
-        results = [misbehave.enqueue(kind) for kind in ("sql", "exit", "large", "object")]
+        results = [misbehave.enqueue(kind) for kind in ("sql", "exit")]
         ((other,),) = rows("SELECT jobq.enqueue('default', name => 'os.getpid')")
         last = echo.enqueue(1)
         run_tasks()
         classes = [reloaded(result).errors[0].exception_class.__name__ for result in results]
-        self.assertEqual(classes, ["DataError", "SystemExit", "ValueError", "TypeError"])
+        self.assertEqual(classes, ["DataError", "SystemExit"])
         self.assertEqual({(result.status, result.attempts) for result in results}, {("FAILED", 1)})
         self.assertIn("os.getpid is not a task", jobq.get_job(connection, other).last_error)
         self.assertEqual(reloaded(last).status, "SUCCESSFUL")

@@ -16,6 +16,7 @@ from typing import Any, overload
 from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.values import to_sql_param
+from .._job.dropped_result import WithoutResult, guard_result
 from .._literals import MemberState
 from .calls import from_row, paginate, sync_or_async, sync_or_async_iterator
 
@@ -55,11 +56,17 @@ class BatchMember:
     state: MemberState
     """How the job finished, or `"waiting"` if it has not."""
     result: Any
-    """The handler's return value, if the job has completed."""
+    """The handler's return value, if the job has completed. May raise `ResultDropped`."""
     error: str | None
     """The error message, if the job is dead."""
     finished_at: datetime.datetime | None
     """When the job finished, if it has."""
+    result_dropped: str | None = None
+    """Why the result could not be stored, or `None`."""
+
+
+class _DroppedBatchMember(WithoutResult, BatchMember):
+    pass
 
 
 @overload
@@ -123,7 +130,10 @@ def list_batch_members(
 
     def fetch_page(after: str | None) -> QueryPlan[tuple[list[BatchMember], str | None]]:
         rows = yield sql, [batch_id, after or "0"]
-        members = [from_row(BatchMember, json.loads(row)) for (row,) in rows]
+        members = [
+            guard_result(from_row(BatchMember, json.loads(row)), _DroppedBatchMember)
+            for (row,) in rows
+        ]
         return members, str(members[-1].id) if len(members) == PAGE_SIZE else None
 
     return paginate(db, fetch_page)

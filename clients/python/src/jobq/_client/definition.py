@@ -13,11 +13,13 @@ from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, Protocol, TypeVa
 from .._checks import as_list, check_function, check_options, check_type, validate_keywords
 from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
-from .._db.json import as_stored, to_jsonb
+from .._db.json import as_stored
 from .._db.sql_arguments import encode_job_options, non_null_arguments
+from .._db.value_check import Mode, to_jsonb
 from .._job import bulk as _bulk
 from .._job import middleware
 from .._job.actions import CHECKPOINT_STEP
+from .._job.annotations import get_parameters
 from .._job.enqueue_options import (
     ChildOptions,
     DefaultOptions,
@@ -27,11 +29,13 @@ from .._job.enqueue_options import (
 )
 from .._job.job import Job
 from .._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from .._job.payload import PayloadCodec, get_parameters
+from .._job.payload import PayloadCodec
+from .._job.result_codec import RETURN_NOTHING, ResultCodec, codec_for
 from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
 from .._job.unwinding import until_abandoned
 from .._text import UnreadableJson
-from ..errors import raise_if_outcome
+from ..errors import ResultDropped, dropped_reason, raise_if_outcome
+from . import declared_schedules
 from .enqueue import parse_job_id, parse_job_ids, send_jobs
 
 P = TypeVar("P")
@@ -109,6 +113,7 @@ class Definition(BaseDefinition[P]):
         tx: Callable[[], Any] | None = None,
         parse: Callable[[Any], P] | None = None,
         *,
+        returns: object = None,
         backoff: Backoff | None = None,
         around_enqueue: Sequence[EnqueueMiddleware] = (),
         around_job: Sequence[JobMiddleware] = (),
@@ -140,6 +145,7 @@ class Definition(BaseDefinition[P]):
         self.around_enqueue = middleware.build_chain(around_enqueue)
         self.around_job = middleware.build_chain(around_job)
         self.codec = PayloadCodec(function, parse)
+        self._returns = returns
         self.is_async = inspect.iscoroutinefunction(function)
         self.arity = _count_positional_params(self.name, function, tx is not None)
         self.bulk = self.resolve = self.on_finished = self.on_begin_failed = None
@@ -169,6 +175,11 @@ class Definition(BaseDefinition[P]):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} name={self.name!r} queue={self.queue!r}>"
+
+    def result_codec(self, returns: object = None) -> ResultCodec:
+        """Internal: returns the codec for this job's result as a child job."""
+        declared = self._returns if returns is None else returns
+        return codec_for(self.__wrapped__, declared, returns_list=self.bulk is not None)
 
     def with_middleware(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
         """Internal: returns a copy that is wrapped in a worker's middleware."""
@@ -200,6 +211,26 @@ class Definition(BaseDefinition[P]):
         headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
         if len(headers) != len(texts):
             raise ValueError("headers must have one element for each payload")
+        plan = self._send_plan(function, queue, texts, headers, merged, read, path)
+        if function != "schedule" or fixed["name"] is not None:
+            return plan
+        # Middleware may give the same schedule different contents each time, so we ignore it.
+        settings = encode_job_options({**merged, "on_conflict": None})
+        values = json.loads(texts[0]), json.loads(to_jsonb(headers[0] or None, "headers"))
+        contents = queue, settings, json.dumps(values, sort_keys=True)
+        return declared_schedules.declare(self.name, contents, plan)
+
+    def _send_plan(
+        self,
+        function: str,
+        queue: str,
+        texts: list[str],
+        headers: list[Any],
+        merged: dict[str, Any],
+        read: Callable[[Rows], T],
+        path: str,
+    ) -> QueryPlan[T]:
+        """Returns a plan that sends the serialized jobs inside the enqueue middleware."""
         if not self.around_enqueue:
             return send_jobs(function, queue, self.queue_options, texts, headers, merged, read)
         jobs = [
@@ -391,8 +422,8 @@ class Definition(BaseDefinition[P]):
         """Creates or updates a cron schedule that enqueues this job.
 
         It is safe to call on every application start, because it replaces the schedule with the
-        same name. Scheduled jobs have no delay or unique key. Runs missed during downtime are
-        skipped unless you set `missed`.
+        same name. Scheduled jobs have no delay or unique key. After downtime, the last missed run
+        is made up, unless you set `missed`.
 
         Requires the `manage` privilege. An invalid expression or time zone fails with SQLSTATE
         22023.
@@ -406,8 +437,9 @@ class Definition(BaseDefinition[P]):
             **options: The time zone, which defaults to UTC, and other `ScheduleOptions`.
 
         Raises:
-            ValueError: If you omit `name` and the schedule exists in another queue. Pass distinct
-                names to schedule the job in both queues, or the existing name to move the schedule.
+            ValueError: If you omit `name`, and the schedule exists in another queue or this process
+                has already declared it differently. Pass distinct names to keep both schedules, or
+                the existing name to replace the first.
         """
         check_type("cron", cron, str, "a cron expression")
         fixed = {"name": name or None, "cron": cron, "job_name": self.name}
@@ -443,15 +475,27 @@ class Definition(BaseDefinition[P]):
 
         Returns:
             The handler's result.
+
+        Raises:
+            ResultDropped: If a worker would drop the result, because JSON would lose its data.
         """
+        value = self.call_in_memory(
+            payload, InMemoryWriter(signals or {}, tx, on_checkpoint), checkpoint
+        )
+        return _await_storable(value) if inspect.isawaitable(value) else _storable(value)
+
+    def call_in_memory(self, payload: P, writer: InMemoryWriter, checkpoint: object = None) -> Any:
+        """Internal: calls the handler for `perform`, and returns its unchecked result."""
         stored = as_stored(json.loads(self.codec.serialize(payload)))
         run = JobRun(0, "0", self.name, self.queue, stored)
         run.definition = self
         run.priority = self._defaults.get("priority", run.priority)
         run.enqueued_at = time.time_ns() // 1000
-        run.writer = InMemoryWriter(signals or {}, tx, on_checkpoint)
-        run.steps = {CHECKPOINT_STEP: json.loads(to_jsonb(checkpoint, "checkpoint"))}
-        arguments = self.handler_arguments(run, _MissingConnection() if tx is None else tx)
+        run.writer = writer
+        run.steps = {CHECKPOINT_STEP: json.loads(to_jsonb(checkpoint, "checkpoint", Mode.STEP))}
+        arguments = self.handler_arguments(
+            run, _MissingConnection() if writer.db is None else writer.db
+        )
         value = run.call_handler(self.function, *arguments)
         run.returned_awaitable = inspect.isawaitable(value)
         raise_if_outcome(value)
@@ -464,9 +508,23 @@ class Definition(BaseDefinition[P]):
         payload = run.payload
         if type(payload) is UnreadableJson:
             raise payload
-        if (convert := self.codec.convert) is not None:
-            payload = convert(payload)
+        payload = self.codec.restore(payload, run.payload_text)
         return (payload,) if self.arity == 1 else (payload, Job(run), db)[: self.arity]
+
+
+def _storable(result: T) -> T:
+    """Returns a result to the caller of `perform`, who is its reader."""
+    try:
+        reason = dropped_reason(json.loads(to_jsonb(result, "result")))
+    except (TypeError, ValueError) as error:
+        reason = f"{error}. {RETURN_NOTHING}"
+    if reason is not None:
+        raise ResultDropped(0, reason)
+    return result
+
+
+async def _await_storable(call: Awaitable[T]) -> T:
+    return _storable(await call)
 
 
 async def _await_result(call: Awaitable[T]) -> T:
@@ -488,6 +546,7 @@ def job(
     name: str | None = None,
     tx: Callable[[], Any] | None = None,
     parse: Callable[[Any], Any] | None = None,
+    returns: object = None,
     backoff: Backoff | None = None,
     around_enqueue: Sequence[EnqueueMiddleware] = (),
     around_job: Sequence[JobMiddleware] = (),
@@ -501,8 +560,9 @@ def job(
 
     Without a type annotation, the payload must consist of JSON types. With one, it can be anything
     that pydantic reads back from JSON, such as a dataclass or `datetime`. The return value becomes
-    the job's result. If it is too large or not serializable, the job completes without it and the
-    worker logs that. With `tx`, a result that the server rejects fails the attempt.
+    the job's result. If it is too large or JSON would lose its data, the job still completes, but
+    reading its result raises `ResultDropped`. A child job is marked dead instead, and so is a batch
+    member whose result is too large.
 
     In a transactional handler, returning commits the transaction and raising rolls it back. Never
     call `commit()` or `rollback()` yourself. With psycopg and Django, `commit()` raises an error.
@@ -512,8 +572,8 @@ def job(
     Args:
         queue: The queue name. The first enqueue creates the queue, if your role may create queues.
         name: The job name. Defaults to the function's name, so pass the old name if you rename a
-            function while jobs are waiting. `"*"` defines a catch-all handler for jobs that have no
-            other handler, including unnamed jobs.
+            function while jobs are waiting. `"*"` defines a catch-all handler for the jobs in
+            `queue` that have no other handler, including unnamed jobs. Its queue can be a pattern.
         tx: Makes the handler transactional: it gets the connection as its third argument, and its
             writes commit together with the job's completion. Pass a function that returns a context
             manager, such as `engine.begin`, `Session.begin`, `transaction.atomic` or a psycopg
@@ -521,6 +581,8 @@ def job(
             privilege. The pool's size, not counting `max_overflow`, sets the default concurrency.
         parse: Validates and converts the stored JSON before the handler receives it, instead of
             using the type annotation. An error fails only that job.
+        returns: The type in which a parent job receives this job's result. Defaults to the
+            handler's return annotation.
         backoff: A synchronous function `(attempt, error)` that chooses the retry delay. The count
             of attempts starts at 1, and again after each new workflow step. Return a `timedelta`,
             an interval such as `"5 min"`, `None` for the queue's backoff, or `Discard()` to give
@@ -548,6 +610,7 @@ def job(
             name,
             tx,
             parse,
+            returns=returns,
             backoff=backoff,
             around_enqueue=around_enqueue,
             around_job=around_job,
@@ -571,6 +634,7 @@ def job_many(
     wait: float,
     name: str | None = None,
     parse: Callable[[Any], Any] | None = None,
+    returns: object = None,
     backoff: Backoff | None = None,
     around_enqueue: Sequence[EnqueueMiddleware] = (),
     around_job: Sequence[JobMiddleware] = (),
@@ -579,7 +643,8 @@ def job_many(
     """Defines a bulk handler, which processes a chunk of jobs in one call.
 
     The function takes a list of payloads and, optionally, a list of jobs. Return `None` to complete
-    all jobs, or a list with one result or error per job. If the handler raises, all jobs fail.
+    all jobs, or a list with one result or error per job, as from
+    `asyncio.gather(..., return_exceptions=True)`. If the handler raises, all jobs fail.
 
     - A chunk occupies one worker slot, but queue limits count every job.
     - A job that has failed before runs alone on its third attempt and on its final attempt. One bad
@@ -595,10 +660,12 @@ def job_many(
         size: The maximum number of jobs per chunk.
         wait: How long to wait for a chunk to fill, in seconds.
         name: The job name. Defaults to the function's name, so pass the old name if you rename a
-            function while jobs are waiting. `"*"` defines a catch-all handler for jobs that have no
-            other handler, including unnamed jobs.
+            function while jobs are waiting. `"*"` defines a catch-all handler for the jobs in
+            `queue` that have no other handler, including unnamed jobs. Its queue can be a pattern.
         parse: Validates and converts the stored JSON before the handler receives it, instead of
             using the type annotation. An error fails only that job.
+        returns: The type in which a parent job receives this job's result. Defaults to the
+            handler's return annotation.
         backoff: A synchronous function `(attempt, error)` that chooses the retry delay. The count
             of attempts starts at 1, and again after each new workflow step. Return a `timedelta`,
             an interval such as `"5 min"`, `None` for the queue's backoff, or `Discard()` to give
@@ -635,6 +702,7 @@ def job_many(
             name or function.__name__,
             None,
             parse,
+            returns=returns,
             backoff=backoff,
             around_enqueue=around_enqueue,
             around_job=around_job,

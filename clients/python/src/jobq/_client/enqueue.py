@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, TypeVar, overload
 
+from .. import _text
 from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
-from .._db.json import to_jsonb
 from .._db.queue_settings import QueueOptions, ensure_queue
 from .._db.sql_arguments import encode_job_options, non_null_arguments
+from .._db.value_check import to_jsonb
 from .._db.values import Key, to_sql_param
 from .._literals import SignalStatus
 from .calls import IF_QUEUE_EXISTS
@@ -46,13 +46,9 @@ def enqueue_statement(
     values: list[str | None] = [queue, payload, job_options.pop("name", None)]
     if not job_options:
         return "SELECT jobq._enqueue({}, {}, {}, NULL)", values
-    # Avoid Unicode escapes in group and unique keys, because a SQL_ASCII database can't decode
-    # them.
     headers = job_options.pop("headers", None)
     parts = [f'"headers":{to_jsonb(headers, "headers")}'] if headers is not None else []
-    parts += [
-        f'"{name}":{json.dumps(text, ensure_ascii=False)}' for name, text in job_options.items()
-    ]
+    parts += [f'"{name}":{_text.to_json(text)}' for name, text in job_options.items()]
     return "SELECT jobq._enqueue({}, {}, {}, {})", [*values, "{" + ",".join(parts) + "}"]
 
 
@@ -151,13 +147,15 @@ def signal(
     """Sends a signal to a job, which receives it in `job.suspend`.
 
     A signal that arrives early is kept until the job waits for it. Requires the `manage` privilege,
-    or `enqueue` if your role enqueued the job.
+    or `enqueue` if your role enqueued the job. A role with only other privileges on the queue gets
+    SQLSTATE 42501.
 
     Args:
         db: The connection or session to use. With an async connection, await the result.
         job_id: The job ID.
         name: The signal name.
-        payload: Any JSON value. Without one, the job receives `True`.
+        payload: Any JSON value. Without one, the job receives `True`. A value such as a `Decimal`
+            or `datetime` arrives as text, and one that would lose data is refused.
         unique_key: Deduplicates signals with this name. Set it if the sender may retry, as webhooks
             do.
 

@@ -14,6 +14,7 @@ from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.sql_arguments import non_null_arguments
 from .._db.values import Key, Time, to_sql_param
+from .._job.dropped_result import WithoutResult, guard_result
 from .._literals import CancelStatus, DeleteStatus, JobState, ListState
 from .calls import (
     IF_QUEUE_EXISTS,
@@ -85,7 +86,7 @@ class JobInfo:
     progress: Any
     """The latest progress value that the handler reported."""
     result: Any
-    """The handler's return value, if the job has completed."""
+    """The handler's return value, if the job has completed. May raise `ResultDropped`."""
     last_error: str | None
     """The most recent error message, if any."""
     error_kind: str | None
@@ -103,11 +104,17 @@ class JobInfo:
     """When the current or last attempt started. Unset while the job is waiting."""
     finished_at: datetime.datetime | None
     """When the job finished, if it has."""
+    result_dropped: str | None = None
+    """Why the result could not be stored, or `None`."""
 
     @property
     def ended(self) -> bool:
         """Whether the job is completed, dead, cancelled or expired."""
         return self.state in ("completed", "dead", "cancelled", "expired")
+
+
+class _DroppedJobInfo(WithoutResult, JobInfo):
+    pass
 
 
 @dataclasses.dataclass(frozen=True)
@@ -139,7 +146,13 @@ def parse_job(rows: Rows) -> JobInfo | None:
 
 def to_job_info(row: dict[str, Any]) -> JobInfo:
     failures = [from_row(Failure, failure) for failure in row["failures"] or ()]
-    return from_row(JobInfo, {**row, "id": row["job_id"], "failures": failures})
+    return with_checked_result(
+        from_row(JobInfo, {**row, "id": row["job_id"], "failures": failures})
+    )
+
+
+def with_checked_result(job: JobInfo) -> JobInfo:
+    return guard_result(job, _DroppedJobInfo)
 
 
 def _job_id_param(job_id: int) -> str:
@@ -425,9 +438,12 @@ def cancel(db: object, job_id: int) -> CancelStatus: ...
 def cancel(db: object, job_id: int) -> Any:
     """Cancels a waiting job, or asks a running job to stop.
 
-    A running handler is notified at the next heartbeat, within 10 seconds by default, and may still
-    complete. Child jobs and batch members are cancelled too. Requires the `manage` privilege, or
-    `enqueue` if your role enqueued the job.
+    A running handler is notified when it next saves a step or checkpoint, or at the next heartbeat,
+    within 10 seconds by default. It may still complete. Child jobs and batch members are cancelled
+    too.
+
+    Requires the `manage` privilege, or `enqueue` if your role enqueued the job. A role with only
+    other privileges on the queue gets SQLSTATE 42501.
 
     Args:
         db: The connection or session to use. With an async connection, await the result.

@@ -11,6 +11,7 @@ from .._db import drivers
 from .._db.drivers import QueryPlan, Rows
 from .._db.values import to_sql_param
 from .._literals import Missed, Overlap, ScheduleState
+from . import declared_schedules
 from .calls import from_row, paginate, parse_row, select_list, sync_or_async, sync_or_async_iterator
 
 PAGE_SIZE = 1000  # schedules per query
@@ -131,7 +132,10 @@ def unschedule(db: object, name: str) -> bool | Awaitable[bool]:
     Returns:
         Whether a schedule with this name existed and was visible to your role.
     """
-    sql = "SELECT jobq.unschedule({})::text"
-    return drivers.run_query(
-        db, sql, [to_sql_param("name", name, "text")], lambda rows: rows[0][0] == "true"
-    )
+    name = to_sql_param("name", name, "text")
+
+    def read(rows: Rows) -> bool:
+        declared_schedules.forget(name)
+        return bool(rows[0][0] == "true")
+
+    return drivers.run_query(db, "SELECT jobq.unschedule({})::text", [name], read)

@@ -17,6 +17,7 @@ from typing import Any, get_args
 from .._checks import check_url
 from .._db.connection import Url
 from .._db.shared_query import Row, poll_shared
+from .._job.dropped_result import WithoutResult, guard_result
 from .._literals import EventName, QueueEvent
 
 MAX_EVENTS = 100_000  # maximum rows per jobq.events() call
@@ -78,7 +79,13 @@ class Event:
     duration: datetime.timedelta | None
     """How long the attempt ran."""
     result: Any
-    """The job's result, for a `"completed"` event."""
+    """The job's result, for a `"completed"` event. May raise `ResultDropped`."""
+    result_dropped: str | None = None
+    """Why the result could not be stored, or `None`."""
+
+
+class _DroppedEvent(WithoutResult, Event):
+    pass
 
 
 class Subscription:
@@ -114,7 +121,8 @@ class Subscription:
                 row["at"] = datetime.datetime.fromisoformat(row["at"])
                 for name, seconds in zip(("delay", "duration"), spans, strict=True):
                     row[name] = None if seconds is None else datetime.timedelta(seconds=seconds)
-                yield Event(**{field.name: row[field.name] for field in dataclasses.fields(Event)})
+                fields = {field.name: row.get(field.name) for field in dataclasses.fields(Event)}
+                yield guard_result(Event(**fields), _DroppedEvent)
 
 
 def _check_events_enabled(

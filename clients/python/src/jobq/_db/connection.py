@@ -9,7 +9,6 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import hashlib
-import logging
 import os
 import random
 import secrets
@@ -25,10 +24,9 @@ from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus, TransactionStatu
 from psycopg.pq.abc import PGconn, PGresult
 
 from .. import _text
+from .._log import log
 from ..errors import ServerError
 from .hints import CONNECTION_HINT, SETUP_HINTS
-
-log = logging.getLogger("jobq")
 
 Url = str | Callable[[], str]
 """A PostgreSQL connection URL or string, or a function that returns one for each connection."""

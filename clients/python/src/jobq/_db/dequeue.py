@@ -39,14 +39,26 @@ ClaimRow = list[Any]
 CRASH_USES_ATTEMPT = 1
 IS_CHILD = 2
 HAS_FINISHED_WAITS = 4
+IS_BATCH_MEMBER = 8
 _PAYLOAD_INDEX = 3  # index in a ClaimRow
+
+
+def _exact_float(text: str) -> float:
+    if repr(number := float(text)) != text:
+        raise ValueError("a Decimal field would need the original digits")
+    return number
+
 
 # Unlike json.loads, this doesn't scan for surrounding whitespace, which the server never sends.
 _decode = json.JSONDecoder().raw_decode
+_decode_exact = json.JSONDecoder(parse_float=_exact_float).raw_decode
 
 
 class RawPayload(NamedTuple):
-    """A payload that is parsed only when its job starts, so that the next claim is not delayed."""
+    """A payload that is parsed only when its job starts, so that the next claim is not delayed.
+
+    Payloads also take this form if parsing them could lose digits.
+    """
 
     text: str
 
@@ -66,7 +78,7 @@ def parse_claim(response: str | None, sent_at: float) -> tuple[list[ClaimRow], f
     # Newlines appear only before jobs, and tabs only between their fields.
     sample = response[: 4 * LARGE_JOB_CHARS]
     are_small = len(sample) < LARGE_JOB_CHARS * sample.count("\n")
-    if are_small and type(values := _parse_value(response)) is list:
+    if are_small and type(values := _parse_value(response, _decode_exact)) is list:
         elapsed, *jobs = values
     else:
         first, *lines = response.split("\n")
@@ -79,10 +91,10 @@ def _parse_job_line(line: str) -> ClaimRow:
     return [RawPayload(text) if i == _PAYLOAD_INDEX else _parse_value(text) for i, text in fields]
 
 
-def _parse_value(text: str) -> Any:
+def _parse_value(text: str, decode: Callable[[str], tuple[Any, int]] = _decode) -> Any:
     """Parses the JSON value at the start of the text, and ignores any delimiters after it."""
     try:
-        return _decode(text)[0]
+        return decode(text)[0]
     except (ValueError, RecursionError) as error:
         return UnreadableJson(f"cannot decode the job's JSON: {error}")
 

@@ -117,32 +117,74 @@ def _tuple_cursor(db: Any) -> Any:
     return db.cursor()
 
 
-async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
+def _with_hex_parameters(
+    sql: str, values: Sequence[str | None]
+) -> tuple[str, Sequence[str | None]]:
+    """Rewrites a statement whose parameters don't fit the connection's client encoding.
+
+    The database's own encoding may still have those characters.
+    """
+    first, *parts = sql.split("{}")
+    sent: list[str | None] = []
+    for value, part in zip(values, parts, strict=True):
+        if value is None or value.isascii():
+            first += "{}" + part
+            sent.append(value)
+        else:
+            first += "pg_catalog.convert_from(pg_catalog.decode({}, 'hex'), 'UTF8')" + part
+            sent.append(value.encode().hex())
+    return first, sent
+
+
+def _decode_rows(rows: Rows) -> Rows:
+    """psycopg returns text as bytes if the client encoding is SQL_ASCII. It sends UTF-8."""
+    if not any(bytes in map(type, row) for row in rows):
+        return rows
+    return [[cell.decode() if type(cell) is bytes else cell for cell in row] for row in rows]
+
+
+async def _execute_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
+    if _is_sqlalchemy(db):
+        result = await _sqlalchemy_execute(db, sql, values)
+        return result.all() if result.returns_rows else []
+    if hasattr(db, "fetchrow"):  # asyncpg
+        return await db.fetch(format_placeholders(sql, "$#"), *values)
+    async with _tuple_cursor(db) as cursor:
+        await cursor.execute(format_placeholders(sql, "%s"), values)
+        return await cursor.fetchall() if cursor.description else []
+
+
+def _execute_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
+    if _is_sqlalchemy(db):
+        result = _sqlalchemy_execute(db, sql, values)
+        return result.all() if result.returns_rows else []
+    check_connection(db)
+    with _tuple_cursor(db) as cursor:
+        cursor.execute(format_placeholders(sql, "%s"), values)
+        return cursor.fetchall() if cursor.description else []
+
+
+async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
     try:
-        if _is_sqlalchemy(db):
-            result = await _sqlalchemy_execute(db, sql, values)
-            return result.all() if result.returns_rows else []
-        if hasattr(db, "fetchrow"):  # asyncpg
-            return await db.fetch(format_placeholders(sql, "$#"), *values)
-        async with _tuple_cursor(db) as cursor:
-            await cursor.execute(format_placeholders(sql, "%s"), values)
-            return await cursor.fetchall() if cursor.description else []
+        try:
+            return _decode_rows(await _execute_async(db, sql, values))
+        except UnicodeEncodeError:
+            pass
+        return _decode_rows(await _execute_async(db, *_with_hex_parameters(sql, values)))
     except Exception as error:
         add_hint(error)
         raise
 
 
-def _fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
+def _fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
     if isinstance(db, Connection):  # our internal connection class
         return db.query(format_placeholders(sql, "$#"), *values, timeout=30)
     try:
-        if _is_sqlalchemy(db):
-            result = _sqlalchemy_execute(db, sql, values)
-            return result.all() if result.returns_rows else []
-        check_connection(db)
-        with _tuple_cursor(db) as cursor:
-            cursor.execute(format_placeholders(sql, "%s"), values)
-            return cursor.fetchall() if cursor.description else []
+        try:
+            return _decode_rows(_execute_sync(db, sql, values))
+        except UnicodeEncodeError:
+            pass
+        return _decode_rows(_execute_sync(db, *_with_hex_parameters(sql, values)))
     except Exception as error:
         add_hint(error)
         raise

@@ -6,14 +6,12 @@ import json
 import math
 import re
 from collections.abc import Callable
+from decimal import Decimal
 from typing import Any
-
-from .. import _text
 
 # Captures the escapes that jsonb rejects: NUL and lone surrogates. The first two alternatives skip
 # over escaped backslashes and valid surrogate pairs.
 _ESCAPE_PATTERN = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
-_NUL_OR_SURROGATE = re.compile(r"[\0\ud800-\udfff]")
 
 
 def is_storable(text: str) -> bool:
@@ -21,42 +19,22 @@ def is_storable(text: str) -> bool:
     return "\\u" not in text or not any(_ESCAPE_PATTERN.findall(text))
 
 
-def to_jsonb(value: object, name: str) -> str:
-    """Serializes a value for jsonb. Raises ValueError with the path to any unstorable string."""
-    text = _text.to_json(value)
-    if not is_storable(text):
-        check_strings(json.loads(text), name)
-    return text
-
-
 def as_stored(value: Any) -> Any:
-    """Copies a parsed JSON value as jsonb would return it: with sorted keys, and without -0.0."""
+    """Copies a parsed JSON value as jsonb would return it: with sorted keys, and without -0.0.
+
+    Any numbers that were parsed as a Decimal become floats.
+    """
     kind = type(value)
     if kind is dict:
         return {key: as_stored(value[key]) for key in sorted(value, key=_key_order)}
     if kind is list:
         return list(map(as_stored, value))
-    return value + 0.0 if kind is float else value
+    return float(value) + 0.0 if kind is float or kind is Decimal else value
 
 
 def _key_order(key: str) -> tuple[int, bytes]:
     encoded = key.encode(errors="surrogatepass")
     return len(encoded), encoded
-
-
-def check_strings(value: object, path: str) -> None:
-    if isinstance(value, str):
-        if found := _NUL_OR_SURROGATE.search(value):
-            description = "a NUL character" if found[0] == "\0" else "a lone surrogate"
-            raise ValueError(f"{path} contains {description}, which PostgreSQL cannot store")
-    elif isinstance(value, dict):
-        for key, item in value.items():
-            member = f".{key}" if str(key).isidentifier() else f"[{json.dumps(str(key))}]"
-            check_strings(key, f"the key of {path}{member}")
-            check_strings(item, path + member)
-    elif isinstance(value, list | tuple | set | frozenset):
-        for index, item in enumerate(value):
-            check_strings(item, f"{path}[{index}]")
 
 
 def pack(value: Any, dumps: Callable[[Any], str] = json.dumps) -> Any:

@@ -78,7 +78,7 @@ class QueueOptions(TypedDict, total=False):
     keep_dead: Interval | None
     """How long the queue keeps dead jobs before deleting them.
 
-    A job that blocks a FIFO group is not deleted. Defaults to 30 days.
+    A job that blocks a FIFO group is not deleted. By default, dead jobs are kept forever.
     """
     dead_letter_queue: str | None
     """The queue that receives a new job whenever a job fails permanently.

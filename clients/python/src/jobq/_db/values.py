@@ -9,10 +9,10 @@ from typing import Any
 
 from .. import _text
 from .._text import Interval
-from .json import to_jsonb
+from .value_check import to_jsonb
 
 Time = datetime.datetime | str
-"""A point in time: a `datetime`, or a string that PostgreSQL accepts as a timestamp."""
+"""A point in time: a `datetime`, or ISO 8601 text with an offset, such as `"2030-01-31T09:00Z"`."""
 Key = str | int | uuid.UUID
 """A group key or unique key. It is stored as text."""
 
@@ -53,8 +53,7 @@ def to_sql_param(name: str, value: Any, sql_type: str) -> str:
                 " time"
             )
     elif sql_type == "timestamptz":
-        if isinstance(value, Time):
-            return _text.timestamp(value)
+        return _text.timestamp(value, name)
     elif isinstance(value, bool):
         return str(value)
     raise TypeError(f"{name} must be {_TYPE_DESCRIPTIONS.get(sql_type, 'a list')}, not {value!r}")
@@ -65,6 +64,5 @@ _TYPE_DESCRIPTIONS = {
     "int": "an integer",
     "bigint": "an integer",
     "interval": "an interval such as '5 min', or a timedelta",
-    "timestamptz": "a datetime or a str",
     "boolean": "True or False",
 }

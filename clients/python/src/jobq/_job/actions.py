@@ -72,14 +72,14 @@ _ACTION_STATEMENTS = {
         FROM {_unnest_sql(lines="jsonb", seq="int", cost="int")}""",
     Action.PROGRESS: f"""SELECT n::text, jobq.progress(job, token, value)::text, NULL
         FROM {_unnest_sql(value="jsonb")}""",
-    Action.STEP: f"""SELECT n::text, jobq.step(job, token, name, value)::text, NULL
+    Action.STEP: f"""SELECT n::text, jobq._step(job, token, name, value, false), NULL
         FROM {_unnest_sql(name="text", value="jsonb")}""",
     Action.CHECKPOINT: f"""SELECT n::text,
-        jobq.step(job, token, '{CHECKPOINT_STEP}', value, 'replace')::text, NULL
+        jobq._step(job, token, '{CHECKPOINT_STEP}', value, true), NULL
         FROM {_unnest_sql(value="jsonb")}""",
     # As for AWAIT, the status is null if the children's queue has to be created first.
     Action.SPAWN: f"""SELECT n::text, CASE WHEN NOT jobq._can_create_queue(queue)
-            THEN jobq.spawn(job, token, name, jobs)::text END, NULL
+            THEN jobq._spawn(job, token, name, jobs) END, NULL
         FROM {_unnest_sql(name="text", jobs="jsonb", queue="text")}""",
     Action.FINISHED_WAITS: f"""SELECT n::text, NULL, jobq._finished_waits(job, token)
         FROM {_unnest_sql()}""",

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any
 
 from ..errors import raise_if_outcome
+from .annotations import get_parameters
 from .job import Job
-from .payload import get_parameters
 from .run import BulkHandler
 
 

@@ -18,8 +18,8 @@ class ScheduleOptions(TypedDict, total=False):
     timezone: str
     """The time zone of the cron expression, such as `"Europe/Berlin"`. Defaults to UTC."""
     missed: Missed
-    """What a schedule does about runs missed during downtime: `"skip"` (the default) drops them,
-    `"last"` enqueues one job, and `"all"` enqueues one per run, up to the latest 100.
+    """What a schedule does about runs missed during downtime: `"last"` (the default) enqueues one
+    job, `"skip"` drops them, and `"all"` enqueues one per run, up to the latest 100.
     """
     overlap: Overlap
     """What a schedule does while its previous job is unfinished: `"allow"` (the default) enqueues
@@ -149,7 +149,7 @@ class ManyOptions(TypedDict, total=False):
     run_at: Time
     """The earliest time at which the job can start.
 
-    A past time means now. Cannot be combined with `delay`.
+    Text must be ISO 8601 with an offset. A past time means now. Cannot be combined with `delay`.
     """
     group_key: Key
     """The job's group, up to 256 bytes.
@@ -234,7 +234,7 @@ class ChildOptions(TypedDict, total=False):
     run_at: Time
     """The earliest time at which the job can start.
 
-    A past time means now. Cannot be combined with `delay`.
+    Text must be ISO 8601 with an offset. A past time means now. Cannot be combined with `delay`.
     """
     group_key: Key
     """The job's group, up to 256 bytes.
@@ -274,7 +274,7 @@ class ChildOptions(TypedDict, total=False):
     """The key that deduplicates jobs, up to 256 bytes.
 
     While a job is waiting or running, no other job with its key is added to the queue. See
-    `on_conflict`.
+    `on_conflict`. If a job with another name has the key, the call fails with SQLSTATE 22023.
     """
     on_conflict: OnConflict
     """What happens if the unique key is taken:

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import datetime
-import decimal
 import inspect
+import logging
 import operator
 import threading
 import time
-import uuid
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Set
-from typing import Any, ClassVar, Protocol, TypeVar, Unpack, overload
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from typing import Any, TypeVar, Unpack, overload
 
-from .. import _text
 from .._checks import as_list, check_function
-from .._db.json import as_stored, to_jsonb
+from .._db.json import as_stored
+from .._db.value_check import Mode, WrongType, to_jsonb
 from .._db.values import Time
 from .._literals import AbortReason, RunOutcome
 from .._text import Interval
@@ -27,23 +26,17 @@ from .enqueue_options import ChildOptions
 from .error_text import error_text
 from .final_failures import FAILURE_PREFIX, FinalFailure, failure_message
 from .lifecycle import run_sync
+from .result_codec import ResultCodec, codec_for
 from .run import BaseDefinition, JobRun, check_definition
 from .step_names import UsedNames
 
 P = TypeVar("P")
 T = TypeVar("T")
-_Scalar = TypeVar("_Scalar", bool, int, float, str, None)
-_StoredAsText = datetime.date | datetime.time | datetime.timedelta | decimal.Decimal | uuid.UUID
-_StoredAsList = list[Any] | tuple[Any, ...] | Set[Any]
 _AsyncFunction = Callable[[], Awaitable[T]]
 _CoroutineOf = Coroutine[Any, Any, T]
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _names_init_lock = threading.Lock()
-
-
-class _Dataclass(Protocol):
-    __dataclass_fields__: ClassVar[dict[str, Any]]
 
 
 class ChildHandle:
@@ -63,6 +56,7 @@ class ChildHandle:
 
         Raises:
             ChildFailed: If the child did not complete.
+            ResultDropped: If it completed without its result.
         """
         return self._job._wait("start", self._call.result)
 
@@ -207,7 +201,7 @@ class Job:
         It returns immediately, so call it as often as you like. The worker stores the latest value
         at most once a second.
         """
-        self._run.buffer_update(progress=_text.to_json(value))
+        self._run.buffer_update(progress=to_jsonb(value, "progress", Mode.DISPLAY))
 
     def log(self, line: object) -> None:
         """Appends a JSON value to the job log, which you can stream with `follow`.
@@ -217,7 +211,7 @@ class Job:
         """
         if isinstance(line, BaseException):
             line = error_text(line)
-        self._run.buffer_update(lines=[_text.to_json(line)])
+        self._run.buffer_update(lines=[to_jsonb(line, "line", Mode.DISPLAY)])
 
     def set_cost(self, cost: int) -> None:
         """Reports this attempt's actual cost, such as the API tokens it used.
@@ -234,8 +228,8 @@ class Job:
     def checkpoint(self) -> Any:
         """The latest value from `save_checkpoint`, in this run or an earlier one, or `None`.
 
-        It has been through JSON, so a `datetime` comes back as a `str`, and keys are sorted as in
-        a step's result.
+        It has been through JSON, so a tuple comes back as a list, and keys are sorted as in a
+        step's result.
         """
         return self._run.saved_steps.get(CHECKPOINT_STEP)
 
@@ -247,15 +241,28 @@ class Job:
         resets the job's attempt count, as a new step does, but later ones do not.
 
         Args:
-            value: Any JSON value, such as a cursor. It counts toward the size limit for steps.
+            value: Any JSON value, such as a cursor. A tuple becomes a list, and a string enum a
+                string. It counts toward the size limit for steps.
 
         Raises:
-            TypeError: If the value is not JSON-serializable.
+            asyncio.CancelledError: If the job has been cancelled. The checkpoint is saved first.
+            TypeError: If JSON would change any other type in the value, such as a `datetime`.
             ValueError: If it contains something that PostgreSQL cannot store, such as a NUL.
             ServerError: If it is too large. A transactional handler gets its driver's error.
         """
-        text = to_jsonb(value, "checkpoint")
-        return self._finish(self._run.save_checkpoint, lambda: self._run.store_checkpoint(text))
+        try:
+            text = to_jsonb(value, "checkpoint", Mode.STEP)
+        except WrongType as error:
+            raise TypeError(
+                f"{error}. Save plain JSON values, such as str(amount) or time.isoformat(), and"
+                " convert them back when you read job.checkpoint"
+            ) from None
+
+        async def save() -> None:
+            await self._run.store_checkpoint(text)
+            self._used_names.on_checkpoint_saved()
+
+        return self._finish(self._run.save_checkpoint, save)
 
     def _finish(self, function: Callable[..., Awaitable[Any]], *args: Any) -> Any:
         """Returns the call for an async handler to await, or runs it for a sync handler."""
@@ -265,20 +272,12 @@ class Job:
     # For a sync `function`, step() is typed as returning Any, because whether the result must be
     # awaited depends on whether the handler is async.
     @overload
-    def step(self, name: str, function: _AsyncFunction[_Scalar]) -> _CoroutineOf[_Scalar]: ...
-    @overload
-    def step(self, name: str, function: _AsyncFunction[_StoredAsText]) -> _CoroutineOf[str]: ...
-    @overload
     def step(
-        self, name: str, function: _AsyncFunction[_StoredAsList]
-    ) -> _CoroutineOf[list[Any]]: ...
+        self, name: str, function: _AsyncFunction[T], *, returns: object = None
+    ) -> _CoroutineOf[T]: ...
     @overload
-    def step(
-        self, name: str, function: _AsyncFunction[_Dataclass]
-    ) -> _CoroutineOf[dict[str, Any]]: ...
-    @overload
-    def step(self, name: str, function: Callable[[], object]) -> Any: ...
-    def step(self, name: str, function: Callable[[], Any]) -> Any:
+    def step(self, name: str, function: Callable[[], object], *, returns: object = None) -> Any: ...
+    def step(self, name: str, function: Callable[[], Any], *, returns: object = None) -> Any:
         """Runs a workflow step and saves its result, so that later runs of the job skip it.
 
         If the worker crashes before the result is saved, the step runs again. Use the job ID and
@@ -299,30 +298,40 @@ class Job:
             name: A name of up to 230 bytes that is unique within the job. In a loop, include the
                 index. Using a name twice marks the job dead.
             function: Does the work. It takes no arguments.
+            returns: The type of the result, such as `Decimal` or `list[Order]`. Defaults to the
+                function's return annotation, which a lambda lacks.
 
         Returns:
-            The result after a round trip through JSON, even on the first run. A dataclass becomes a
-                `dict`, a tuple a `list`, and a `datetime` a `str`. Keys are sorted as in `jsonb`,
-                shortest first.
+            The result after a round trip through JSON, even on the first run, with its declared
+                type restored. Without a type, the result must be plain JSON, except that a tuple
+                becomes a `list` and a string enum a `str`. Keys are sorted as in `jsonb`, shortest
+                first.
 
         Raises:
             StepFailed: Once the step has failed for good. The handler can catch that and go on.
             Suspended: If an earlier call has suspended the job.
             asyncio.CancelledError: If the job has been aborted, or the attempt has already failed.
-            RuntimeError: If the result is too large or cannot be serialized. The job is then marked
-                dead without a retry, even if the handler catches the error.
+            RuntimeError: If the result is too large or would not come back the same. The job is
+                then marked dead without a retry, even if the handler catches the error.
         """
         check_function(
             "the second argument of step()", function, "a function, such as lambda: work()"
         )
-        names = self._used_names
+        names, codec = self._used_names, codec_for(function, returns)
         full_name = names.qualify_name(name)
         return self._finish(
-            self._run.step, full_name, lambda: self._run_step(names, full_name, name, function)
+            self._run.step,
+            full_name,
+            lambda: self._run_step(names, full_name, name, function, codec),
         )
 
     async def _run_step(
-        self, names: UsedNames, name: str, local_name: str, function: Callable[[], Any]
+        self,
+        names: UsedNames,
+        name: str,
+        local_name: str,
+        function: Callable[[], Any],
+        codec: ResultCodec,
     ) -> Any:
         run = self._run
         names.use(name)
@@ -331,7 +340,7 @@ class Job:
                 run.final_failures.check_retry(name)
             if steps := run.steps:
                 if name in steps:
-                    return as_stored(steps[name])
+                    return self._replay(name, steps[name], codec)
                 if (message := steps.get(FAILURE_PREFIX + name)) is not None:
                     earlier = Discard(f'step "{name}" failed in an earlier run: {message}')
                     raise self._step_failed(name, StepFailed(local_name, message), earlier, None)
@@ -350,10 +359,19 @@ class Job:
                 self._raise_if_final(name, local_name, error)
                 raise
             run.check_result()
-            return await run.store_step(name, value)
+            return await run.store_step(name, value, codec)
         except BaseException:
             names.release(name)
             raise
+
+    def _replay(self, name: str, stored: Any, codec: ResultCodec) -> Any:
+        try:
+            return codec.restore(stored)
+        except ValueError as error:
+            # The step cannot run again, and the job may have started before it had this type.
+            message = 'replays step "%s" as plain JSON, because it does not match its type: %s'
+            self._run.log(logging.WARNING, message, name, error)
+            return as_stored(stored)
 
     def _raise_if_final(self, name: str, local_name: str, raised: BaseException) -> None:
         run = self._run
@@ -401,10 +419,13 @@ class Job:
         waits with `asyncio.gather` marks it dead. By default, later jobs in the same FIFO group
         wait too. Await this call in an `async def`.
 
+        In a loop that saves checkpoints, put the cursor in `name` and the signal in `any_of`.
+        Repeating a name after a checkpoint marks the job dead.
+
         Args:
             name: The signal name. With `any_of`, it only labels the wait.
             timeout: How long to wait. Defaults to no limit.
-            run_at: A deadline to use instead of `timeout`.
+            run_at: A deadline to use instead of `timeout`. Text must be ISO 8601 with an offset.
             any_of: Several signal names, to wait for whichever arrives first.
 
         Returns:
@@ -423,7 +444,13 @@ class Job:
         return self._wait("suspend", waits.for_signal, *arguments)
 
     def run(
-        self, step: str, child: BaseDefinition[P], payload: P, **options: Unpack[ChildOptions]
+        self,
+        step: str,
+        child: BaseDefinition[P],
+        payload: P,
+        *,
+        returns: object = None,
+        **options: Unpack[ChildOptions],
     ) -> Any:
         """Runs one child job and waits for its result. See `run_many` for details.
 
@@ -431,16 +458,24 @@ class Job:
             step: A step name, unique within this job.
             child: The child job's definition.
             payload: The job's input, stored as JSON.
+            returns: The type of the result. Defaults to the type that the child declares.
             **options: Enqueue options for the child. See `ChildOptions`.
 
         Raises:
             ChildFailed: If the child did not complete.
+            ResultDropped: If it completed without its result.
         """
-        call = self._child_call(step, child, [payload], options)
+        call = self._child_call(step, child, [payload], options, returns)
         return self._wait("run", call.result, self._used_names)
 
     def start(
-        self, step: str, child: BaseDefinition[P], payload: P, **options: Unpack[ChildOptions]
+        self,
+        step: str,
+        child: BaseDefinition[P],
+        payload: P,
+        *,
+        returns: object = None,
+        **options: Unpack[ChildOptions],
     ) -> Any:
         """Enqueues one child job as a named step, without waiting for it.
 
@@ -452,12 +487,13 @@ class Job:
             step: A step name, unique within this job.
             child: The child job's definition.
             payload: The job's input, stored as JSON.
+            returns: The type of the result. Defaults to the type that the child declares.
             **options: Enqueue options for the child. See `ChildOptions`.
 
         Returns:
             A `ChildHandle`.
         """
-        call, names = self._child_call(step, child, [payload], options), self._used_names
+        call, names = self._child_call(step, child, [payload], options, returns), self._used_names
 
         async def start() -> ChildHandle:
             names.use(call.name)
@@ -475,6 +511,8 @@ class Job:
         step: str,
         child: BaseDefinition[P],
         payloads: Iterable[P],
+        *,
+        returns: object = None,
         **options: Unpack[ChildOptions],
     ) -> Any:
         """Runs one child job per payload in parallel, and waits for all of them.
@@ -487,6 +525,7 @@ class Job:
             step: A step name, unique within this job.
             child: The child job's definition.
             payloads: One payload per job.
+            returns: The type of the result. Defaults to the type that the child declares.
             **options: Enqueue options for every child. See `ChildOptions`.
 
         Returns:
@@ -494,16 +533,22 @@ class Job:
 
         Raises:
             ChildFailed: If any child did not complete, once all have finished.
+            ResultDropped: If any child completed without its result.
         """
-        call = self._child_call(step, child, as_list("payloads", payloads), options)
+        call = self._child_call(step, child, as_list("payloads", payloads), options, returns)
         return self._wait("run_many", call.results, self._used_names)
 
     def _child_call(
-        self, step: str, child: BaseDefinition[P], payloads: list[P], options: ChildOptions
+        self,
+        step: str,
+        child: BaseDefinition[P],
+        payloads: list[P],
+        options: ChildOptions,
+        returns: object,
     ) -> waits.ChildCall:
         check_definition("child", child)
         name = self._used_names.qualify_name(step)
-        return waits.ChildCall(self._run, name, child, payloads, dict(options))
+        return waits.ChildCall(self._run, name, child, payloads, dict(options), returns)
 
     def _wait(self, method: str, wait: Callable[..., Awaitable[Any]], *args: Any) -> Any:
         if self._run.definition.bulk is not None:

@@ -109,6 +109,7 @@ class Lifecycle(abc.ABC):
         "_is_waiting",
         "_listeners",
         "_original_errors",
+        "_pending_interrupt",
         "_refusals",
         "_running_steps",
         "_step_failed",
@@ -146,6 +147,8 @@ class Lifecycle(abc.ABC):
         self._is_waiting = False
         self._handler_interrupted = False  # see _interrupt_caller()
         self._handler_thread = 0  # the ID of a sync handler's thread
+        # Cancels an async handler at its next await, and the task that it would cancel.
+        self._pending_interrupt: tuple[asyncio.Handle, asyncio.Task[Any] | None] | None = None
         self._listeners: tuple[Callable[[], object], ...] = ()  # see _until()
 
     @property
@@ -190,7 +193,11 @@ class Lifecycle(abc.ABC):
         if self.state == "failing":
             self._restart()
         try:
-            value = await handler(*args)
+            try:
+                value = await handler(*args)
+            finally:
+                if self._pending_interrupt is not None:
+                    self._withdraw_interrupt()
             if self._failed_calls or self.abort_reason or self._handler_interrupted:
                 self._check_handler_result()
         except GeneratorExit:  # the event loop is gone, so we cannot wait
@@ -332,6 +339,27 @@ class Lifecycle(abc.ABC):
         with _lock:
             self.abort_reason = self.abort_reason or "lost"
         self._notify()
+
+    def interrupt_soon(
+        self, interrupt: Callable[[], object], task: asyncio.Task[Any] | None
+    ) -> None:
+        """Interrupts an async handler at its next await, unless it learns of the abort before then.
+
+        A second CancelledError would interrupt its cleanup.
+        """
+        self._pending_interrupt = asyncio.get_running_loop().call_soon(interrupt), task
+
+    def _withdraw_interrupt(self) -> None:
+        assert self._pending_interrupt is not None
+        handle, task = self._pending_interrupt
+        if task is None or task is asyncio.current_task(task.get_loop()):
+            handle.cancel()
+            self._pending_interrupt = None
+
+    def raise_aborted(self) -> NoReturn:
+        """Unwinds the caller of a checkpoint or child call that has found the job cancelled."""
+        self._interrupt_caller()
+        raise asyncio.CancelledError(self.abort_reason)
 
     def _cancel_steps(self) -> None:
         """Cancels the tasks that are running steps, without interrupting any task's cleanup."""
@@ -499,6 +527,8 @@ class Lifecycle(abc.ABC):
         try:
             return await call(*args)
         except BaseException as error:
+            if self._pending_interrupt is not None and isinstance(error, asyncio.CancelledError):
+                self._withdraw_interrupt()
             is_refusal = self._is_refusal(error)
             if not (is_refusal or isinstance(error, StepFailed | ChildFailed)):
                 raise

@@ -9,27 +9,37 @@ import abc
 import asyncio
 import concurrent.futures
 import contextlib
+import functools
 import json
 import logging
 import threading
 import time
 import types
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from .. import _text
 from .._checks import check_type
 from .._db.connection import Rows
-from .._db.dequeue import CRASH_USES_ATTEMPT, HAS_FINISHED_WAITS, IS_CHILD, RawPayload
-from .._db.json import as_stored, to_jsonb
+from .._db.dequeue import (
+    CRASH_USES_ATTEMPT,
+    HAS_FINISHED_WAITS,
+    IS_BATCH_MEMBER,
+    IS_CHILD,
+    RawPayload,
+)
+from .._db.json import as_stored
 from .._db.queue_settings import QueueOptions
+from .._db.value_check import to_jsonb
 from .._literals import RunOutcome
+from .._log import log
 from .._text import UnreadableJson
 from ..errors import Discard, RetryIn, ServerError, sqlstate
 from .actions import CHECKPOINT_STEP, Action
 from .final_failures import FinalFailure, FinalFailures
 from .lifecycle import Lifecycle
 from .outcomes import LEASE_NOT_RENEWED, Fail, NoHandler, Outcome
+from .result_codec import PLAIN, RETURN_NOTHING, ResultCodec
 from .update_buffer import UpdateBuffer
 
 P = TypeVar("P")
@@ -43,7 +53,6 @@ DEFAULT_PRIORITY = 1000  # lower numbers start first
 # results that are too large.
 _PERMANENT_SQLSTATES = ("22", "54", "JQ003", "JQ004")
 
-_log = logging.getLogger("jobq")
 _init_lock = threading.Lock()
 _NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
 
@@ -98,7 +107,10 @@ class BaseDefinition(abc.ABC, Generic[P]):
     ) -> contextlib.AbstractContextManager[str]: ...
 
     @abc.abstractmethod
-    def perform(self, payload: P, tx: object = None, signals: Signals | None = None) -> Any: ...
+    def result_codec(self, returns: object = None) -> ResultCodec: ...
+
+    @abc.abstractmethod
+    def call_in_memory(self, payload: P, writer: InMemoryWriter) -> Any: ...
 
 
 def check_definition(name: str, value: object) -> None:
@@ -145,7 +157,10 @@ class InMemoryWriter:
         for position, (name, payload) in enumerate(self._unread_signals):
             if name in names:
                 del self._unread_signals[position]
-                return {"name": name, "payload": as_stored(_text.from_json(_text.to_json(payload)))}
+                return {
+                    "name": name,
+                    "payload": as_stored(json.loads(to_jsonb(payload, "payload"))),
+                }
         return None
 
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
@@ -196,6 +211,7 @@ class JobRun(Lifecycle):
         "next_in_group",
         "on_tx_state",
         "outcome_rejected",
+        "payload_text",
         "prefetched_lookup",
         "priority",
         "queue",
@@ -243,6 +259,7 @@ class JobRun(Lifecycle):
         self.name = name
         self.queue = queue
         self._payload = payload
+        self.payload_text: str | None = None  # set if `payload` may have lost digits
         self.attempt = attempt
         self.max_attempts = max_attempts
         self.priority = priority
@@ -322,6 +339,10 @@ class JobRun(Lifecycle):
         return self.flags & IS_CHILD != 0
 
     @property
+    def is_batch_member(self) -> bool:
+        return self.flags & IS_BATCH_MEMBER != 0
+
+    @property
     def has_finished_waits(self) -> bool:
         return self.flags & HAS_FINISHED_WAITS != 0
 
@@ -361,6 +382,7 @@ class JobRun(Lifecycle):
     @property
     def payload(self) -> Any:
         if type(payload := self._payload) is RawPayload:
+            self.payload_text = payload.text
             payload = self._payload = payload.parse()
         return payload
 
@@ -376,7 +398,7 @@ class JobRun(Lifecycle):
             "queue": self.queue,
             "attempt": self.attempt,
         }
-        _log.log(level, "%s " + message, repr(self), *args, extra=fields, stacklevel=2, **options)
+        log.log(level, "%s " + message, repr(self), *args, extra=fields, stacklevel=2, **options)
 
     def set_headers_and_steps(self, headers: Any, steps: Any) -> None:
         """Stores the optional fields from a claim. If either is unreadable, the job will fail."""
@@ -402,15 +424,30 @@ class JobRun(Lifecycle):
         if self.attempts_used > 1 and self.call_in_tx is None and step not in self.saved_steps:
             self.attempts_used = 1
 
-    async def store_step(self, name: str, value: object) -> Any:
+    def abort_if_cancelled(self, rows: Rows) -> bool:
+        """Aborts the run if the response to a save reports a cancellation. Returns True if so."""
+        if not rows or rows[0][1] != "cancel":
+            return False
+        was_interrupted = self.abort_reason is not None
+        self.abort("cancelled")
+        if self.is_async and not was_interrupted:
+            if self.task is not None:
+                self.interrupt_soon(functools.partial(self.task.cancel, "cancelled"), self.task)
+            elif self.chunk is not None:
+                self.interrupt_soon(self.chunk.stop_if_aborted, None)
+        return True
+
+    async def store_step(self, name: str, value: object, codec: ResultCodec = PLAIN) -> Any:
         """Saves a step's result, and returns it as a replay will see it."""
         try:
-            text = to_jsonb(value, "result")
-            stored = as_stored(json.loads(text))
+            text = codec.serialize(value)
+            result = stored = as_stored(json.loads(text))
+            if codec is not PLAIN:
+                result = codec.restore(stored)
         except Exception as error:
             self._fail_to_store(name, error)
         try:
-            await self.request(Action.STEP, name, text, is_save=True)
+            self.abort_if_cancelled(await self.request(Action.STEP, name, text, is_save=True))
         except asyncio.CancelledError:
             self.forbid_repeat()  # the server may yet store this result, and would then keep it
             raise
@@ -422,11 +459,11 @@ class JobRun(Lifecycle):
                 raise
         self.on_saved(name)
         self.saved_steps[name] = stored
-        return stored
+        return result
 
     def _fail_to_store(self, name: str, cause: Exception) -> NoReturn:
         text = f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
-        self.fail_fatally(f"{text}: {cause}", cause)
+        self.fail_fatally(f"{text}: {cause}. {RETURN_NOTHING}", cause)
 
     def add_failure(self, name: str, failure: FinalFailure) -> Exception:
         """Records a final failure that the handler is about to receive, and returns its error."""
@@ -454,12 +491,14 @@ class JobRun(Lifecycle):
         with self._checkpoint_lock:
             self._checkpoints_sent = number = self._checkpoints_sent + 1
             response = self.call(Action.CHECKPOINT, text)
-        await self._receive(response, is_save=True)
+        rows = await self._receive(response, is_save=True)
         self.on_saved(CHECKPOINT_STEP)
         with self._checkpoint_lock:
             if number > self._cached_checkpoint_number:
                 self._cached_checkpoint_number = number
                 self.saved_steps[CHECKPOINT_STEP] = as_stored(json.loads(text))
+        if self.abort_if_cancelled(rows):
+            self.raise_aborted()
 
     async def _receive(self, response: PendingResponse, is_save: bool) -> Rows:
         if not isinstance(response, concurrent.futures.Future):
@@ -479,7 +518,7 @@ class JobRun(Lifecycle):
         return JobLookup(self.writer.call(self, Action.READ_JOB), time.monotonic())
 
     def buffer_update(
-        self, lines: Iterable[str] = (), cost: int | None = None, progress: str | None = None
+        self, lines: Sequence[str] = (), cost: int | None = None, progress: str | None = None
     ) -> None:
         """Buffers log lines, a cost or a progress value for the worker to send."""
         with _init_lock:

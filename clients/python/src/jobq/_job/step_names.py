@@ -6,6 +6,7 @@ step is therefore prefixed with that step's name, as in "round 1/vote".
 
 from __future__ import annotations
 
+import json
 import threading
 
 from .._checks import check_type
@@ -21,8 +22,10 @@ class UsedNames:
     def __init__(self, run: Lifecycle) -> None:
         self._run = run
         self._steps: set[str] = set()  # steps that are running, or have returned during this run
-        self.finished_waits: set[str] = set()  # waits that have returned during this run
+        self._finished_waits: set[str] = set()  # waits that have returned during this run
         self._wait_numbers: dict[str, int] = {}  # the latest number for each wait name
+        self._returned_waits: set[str] = set()  # unnumbered names, since the last checkpoint
+        self._waits_before_checkpoint: set[str] = set()
 
     def qualify_name(self, name: str) -> str:
         check_type("the step name", name, str, "a str")
@@ -55,9 +58,32 @@ class UsedNames:
 
     def next_wait_name(self, name: str) -> str:
         """Numbers repeated waits ("vote", "vote#2"), so that each consumes a separate signal."""
-        name = self.qualify_name(name)
         number = self._wait_numbers.get(name, 1)
-        while (wait := name if number == 1 else f"{name}#{number}") in self.finished_waits:
+        while (wait := name if number == 1 else f"{name}#{number}") in self._finished_waits:
             number += 1
         self._wait_numbers[name] = number
         return wait
+
+    def on_wait_returned(self, name: str, numbered_name: str) -> None:
+        with _lock:
+            self._finished_waits.add(numbered_name)
+            self._returned_waits.add(name)
+
+    def on_checkpoint_saved(self) -> None:
+        with _lock:
+            self._waits_before_checkpoint |= self._returned_waits
+            self._returned_waits.clear()
+
+    def check_wait(self, name: str, signals: list[str]) -> None:
+        """It is a fatal mistake to repeat a wait's qualified name after a checkpoint.
+
+        A run that starts from the checkpoint would number its waits from 1 again, and so would get
+        the first signals again.
+        """
+        if name in self._waits_before_checkpoint:
+            label = name.rpartition("/")[2]
+            self._run.fail_fatally(
+                f'wait name "{name}" is used again after a checkpoint, so a later run would get its'
+                " first signal again: put the cursor in the name, as in"
+                f' job.suspend(f"{label} {{cursor}}", any_of={json.dumps(signals)})'
+            )

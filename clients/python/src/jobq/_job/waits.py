@@ -12,14 +12,17 @@ from typing import Any, TypeVar
 
 from .. import _text
 from .._db import drivers
-from .._db.json import as_stored, to_jsonb
+from .._db.json import as_stored
 from .._db.queue_settings import ensure_queue
 from .._db.values import Time
 from .._text import Interval
 from ..errors import Child, ChildFailed
 from .actions import Action
+from .decimals import parse_exactly
+from .dropped_result import WithoutResult, guard_result
 from .error_text import join_truncated
 from .final_failures import FAILURE_PREFIX, FinalFailure
+from .result_codec import RETURNS_HEADER
 from .run import BaseDefinition, InMemoryWriter, JobRun
 from .step_names import UsedNames
 
@@ -30,6 +33,10 @@ CHILDREN_PREFIX = "jobq.children:"
 # The errors of one call's children share this space, so that they can be saved.
 MAX_ERRORS_BYTES = 65536
 MIN_ERROR_BYTES = 100
+
+
+class _DroppedChild(WithoutResult, Child):
+    pass
 
 
 async def _wait(
@@ -60,7 +67,7 @@ async def _load_finished_waits(run: JobRun) -> dict[str, Any]:
     """Fetches the results of all earlier waits at once, so that a replay needs one round trip."""
     if run.finished_waits is None:
         ((_, _, text),) = await run.request(Action.FINISHED_WAITS)
-        run.finished_waits = json.loads(text or "")
+        run.finished_waits = parse_exactly(text or "")
     return run.finished_waits
 
 
@@ -72,15 +79,17 @@ async def for_signal(
     run_at: Time | None,
     any_of: list[str] | None,
 ) -> Any:
-    wait = used_names.next_wait_name(name)
+    full_name = used_names.qualify_name(name)
+    wait = used_names.next_wait_name(full_name)
     timeout_text = None if timeout is None else _text.interval(timeout)
-    run_at_text = None if run_at is None else _text.timestamp(run_at)
+    run_at_text = None if run_at is None else _text.timestamp(run_at, "run_at")
     names = [name] if any_of is None else any_of
 
     # Both functions return a dict whose payload is the signal, or None after a timeout.
     async def find() -> Any:
+        used_names.check_wait(full_name, names)
         if run.has_finished_waits:
-            return (await _load_finished_waits(run))["waits"].get(wait)
+            return as_stored((await _load_finished_waits(run))["waits"].get(wait))
         return None
 
     async def send() -> Any:
@@ -92,7 +101,7 @@ async def for_signal(
         return {"payload": text and json.loads(text)}
 
     received = (await _wait(run, find, send))["payload"]
-    used_names.finished_waits.add(wait)
+    used_names.on_wait_returned(full_name, wait)
     if received is None:
         return None
     if received["payload"] is None:
@@ -110,16 +119,21 @@ class ChildCall:
         child: BaseDefinition[Any],
         payloads: list[Any],
         options: dict[str, Any],
+        returns: object,
     ) -> None:
+        if returns is not None:
+            options["headers"] = {**(options.get("headers") or {}), RETURNS_HEADER: True}
         self.name = name
         self._run = run
         self._step = CHILDREN_PREFIX + name
         self._child = child
+        self._codec = child.result_codec(returns)
+        self._has_returns = returns is not None
         self._payloads = payloads
         self._options = options
         self._is_spawned = self._step in run.saved_steps
         self._performed: list[Child] | None = None  # the children that `perform` has run
-        self._outcome: list[Any] | ChildFailed | None = None
+        self._outcome: list[Child] | ChildFailed | None = None
 
     async def start(self) -> None:
         """Enqueues the children, unless an earlier run has."""
@@ -140,9 +154,9 @@ class ChildCall:
             self._outcome = await self._wait_for_outcome(used_names)
         if isinstance(self._outcome, ChildFailed):
             raise self._outcome
-        return self._outcome
+        return [child.result for child in self._outcome]
 
-    async def _wait_for_outcome(self, used_names: UsedNames | None) -> list[Any] | ChildFailed:
+    async def _wait_for_outcome(self, used_names: UsedNames | None) -> list[Child] | ChildFailed:
         run = self._run
         saved = run.saved_steps.get(FAILURE_PREFIX + self._step)
 
@@ -151,15 +165,28 @@ class ChildCall:
                 used_names.use(self.name)
             return await self._find(saved or [])
 
-        children = await _wait(run, find, self._run_children)
+        children = list(map(self._restore, await _wait(run, find, self._run_children)))
         if not (failed := saved or _failed_children(children)):
-            return [child.result for child in children]
+            return children
         by_id = {int(f["id"]): Child(int(f["id"]), f["state"], None, f["error"]) for f in failed}
         error = ChildFailed(self._child.name, [by_id.get(child.id, child) for child in children])
         if saved:
             run.mark_final(error, error)
         run.add_failure(self._step, FinalFailure(error, error, None if saved else failed, False))
         return error
+
+    def _restore(self, child: Child) -> Child:
+        """Gives a child's stored result its declared type."""
+        child = guard_result(child, _DroppedChild)
+        if child.state != "completed" or child.result_dropped is not None:
+            return child
+        try:
+            return Child(child.id, child.state, self._codec.restore(child.result), child.error)
+        except ValueError as error:
+            self._run.fail_fatally(
+                f"the result of child {child.id} ({self._child.name}) does not match its declared"
+                f" type: {error}"
+            )
 
     async def _find(self, failed: list[dict[str, Any]]) -> list[Child] | None:
         """Returns the children that an earlier run has spawned, if all of them have finished.
@@ -183,7 +210,7 @@ class ChildCall:
             return []
         status, text = await self._spawn(Action.AWAIT)
         _raise_if_suspended(self._run, status)
-        return [Child(*row) for row in json.loads(text or "[]")]
+        return [Child(*row) for row in parse_exactly(text or "[]")]
 
     async def _spawn(self, action: Action) -> tuple[str | None, ...]:
         """Sends an operation that enqueues the children, and creates their queue if necessary."""
@@ -194,21 +221,26 @@ class ChildCall:
             if self._is_spawned
             else child.serialize_children(self._payloads, self._options)
         ) as jobs:
-            ((_, status, children),) = await run.request(action, self._step, jobs, queue)
-            if status is None:
+            rows = await run.request(action, self._step, jobs, queue)
+            if rows[0][1] is None:
                 statement = next(ensure_queue(queue, **child.queue_options))
                 assert isinstance(statement, tuple)
                 sql = drivers.format_placeholders(statement[0], "$#")
                 await run.request(Action.QUERY, sql, *statement[1])
-                ((_, status, children),) = await run.request(action, self._step, jobs, queue)
+                rows = await run.request(action, self._step, jobs, queue)
+            if run.abort_if_cancelled(rows):
+                run.raise_aborted()
         self._is_spawned = True
         run.on_saved(self._step)
-        return status, children
+        return rows[0][1:]
 
     def _perform(self, server: InMemoryWriter) -> list[Child]:
         child, payloads = self._child, self._payloads
         with child.serialize_children(payloads, self._options, in_middleware=False):  # validates
-            return [_perform_child(n, child, item, server) for n, item in enumerate(payloads)]
+            return [
+                _perform_child(n, child, item, server, self._has_returns)
+                for n, item in enumerate(payloads)
+            ]
 
 
 def _failed_children(children: list[Child]) -> list[dict[str, Any]]:
@@ -216,13 +248,17 @@ def _failed_children(children: list[Child]) -> list[dict[str, Any]]:
     failed = [child for child in children if child.state != "completed"]
     max_bytes = max(MAX_ERRORS_BYTES // (len(failed) or 1), MIN_ERROR_BYTES)
     return [
-        {"id": str(job_id), "state": state, "error": error and join_truncated([error], max_bytes)}
-        for job_id, state, _, error in failed
+        {
+            "id": str(child.id),
+            "state": child.state,
+            "error": child.error and join_truncated([child.error], max_bytes),
+        }
+        for child in failed
     ]
 
 
 def _perform_child(
-    job_id: int, child: BaseDefinition[Any], payload: Any, server: InMemoryWriter
+    job_id: int, child: BaseDefinition[Any], payload: Any, server: InMemoryWriter, has_returns: bool
 ) -> Child:
     """Runs a child job once for `perform`, even if the parent is inside an event loop."""
 
@@ -230,10 +266,11 @@ def _perform_child(
         return await call
 
     try:
-        value = child.perform(payload, server.db, server.signals)
+        value = child.call_in_memory(payload, InMemoryWriter(server.signals, server.db, None))
         if inspect.isawaitable(value):
             with concurrent.futures.ThreadPoolExecutor(1) as thread:
                 value = thread.submit(asyncio.run, finish(value)).result()
-        return Child(job_id, "completed", as_stored(json.loads(to_jsonb(value, "result"))), None)
+        text = "null" if value is None else child.result_codec().serialize(value, has_returns)
+        return Child(job_id, "completed", as_stored(json.loads(text)), None)
     except Exception as error:
         return Child(job_id, "dead", None, f"{type(error).__name__}: {error}")

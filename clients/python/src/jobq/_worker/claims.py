@@ -36,8 +36,6 @@ from .results import ResultWriter
 from .slots import MAX_SLOT_WAIT, PREFETCH_WINDOW, QueueSlots, SlotManager
 from .wait import Wait
 
-log = logging.getLogger("jobq")
-
 MAX_PREFETCH_BYTES = 4_000_000  # per queue
 MAX_CLAIM_JOBS = 1000
 MAX_UNHANDLED_NAMES = 100  # maximum number of distinct unhandled job names to log

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from .._log import log
 from ..errors import ServerError
-
-log = logging.getLogger("jobq")
 
 MIN_PAUSE = 1.0  # seconds to skip a queue after a failed claim
 MAX_PAUSE = 10.0

@@ -7,6 +7,7 @@ from typing import Any
 
 from .._client.definition import Definition
 from .._job.run import JobRun, is_dead_letter
+from .pools import matches_queue
 
 Definitions = Mapping[tuple[str, str], Definition[Any]]  # keyed by (queue, job name)
 
@@ -17,7 +18,17 @@ class HandlerRegistry:
         self._by_name: dict[str | None, Definition[Any]] = {}
         for (queue, name), definition in definitions.items():
             self._by_queue.setdefault(queue, {})[name] = definition
-            self._by_name.setdefault(name, definition)
+            if name != "*":
+                self._by_name.setdefault(name, definition)
+        # An exact queue name takes precedence over these, and a longer pattern over a shorter one.
+        self._pattern_catch_alls = sorted(
+            (
+                each
+                for (queue, name), each in definitions.items()
+                if name == "*" and queue.endswith("*")
+            ),
+            key=lambda definition: -len(definition.queue),
+        )
 
     def for_job(self, run: JobRun) -> Definition[Any] | None:
         """Returns the definition that handles the job, or None.
@@ -34,4 +45,11 @@ class HandlerRegistry:
                 if len(queue_handlers) == 1
                 else queue_handlers.get("*")
             )
-        return self._by_name.get(run.name) or queue_handlers.get("*") or self._by_name.get("*")
+        return (
+            self._by_name.get(run.name)
+            or queue_handlers.get("*")
+            or next(
+                (each for each in self._pattern_catch_alls if matches_queue(each.queue, run.queue)),
+                None,
+            )
+        )

@@ -18,13 +18,13 @@ from .._db import dequeue, drivers
 from .._db.connection import Rows
 from .._job.actions import WAIT_ACTIONS, Action, build_statement
 from .._job.backoff import log_invalid_retry_delay
-from .._job.outcomes import COMPLETED, Complete, Fail, Outcome
+from .._job.outcomes import Complete, Fail, Outcome
 from .._job.run import JobRun
 from .._text import Interval
 from ..errors import Discard, sqlstate
 from . import django_orm, runner, updates
 from .handler_registry import Definitions, HandlerRegistry
-from .job_result import drop_result, too_large
+from .job_result import is_rejection, replace_rejected, replace_too_large
 
 _Statement = tuple[str, list[str | None]]
 
@@ -251,7 +251,7 @@ class _InlineRunner:
         if outcome is None or run.is_over:
             return
         if isinstance(outcome, Complete) and outcome.result is not None:
-            outcome = self._check_size(run, outcome.result)
+            outcome = self._check_result(run, outcome.result)
         assert run.outcome is not None
         with self._lease_lock:
             run.end(run.outcome)
@@ -270,16 +270,41 @@ class _InlineRunner:
             sql = f"SELECT jobq.release({_JOB_PARAMS}, $3::interval, $4)::text"
             self._query_value(sql, *job, outcome.delay, outcome.reason)
 
-    def _check_size(self, run: JobRun, result: str) -> Outcome:
-        """Returns what to report for a handler's result, which may be too large to store."""
-        if self.call(run, Action.RESULT_FITS, run.queue, result).result()[0][1] != "false":
-            return Complete(result)
+    def _check_result(self, run: JobRun, result: str | None) -> Outcome:
+        """Returns what to report for a handler's result, which the server may not accept."""
         try:
-            drop_result(run, too_large(result))
+            while result is not None and (stored := self._storable(run, result)) != result:
+                result, run.outcome_rejected = stored, True
         except Discard as error:
             run.settle(error)
             return Fail(str(error), retry=False)
-        return COMPLETED
+        return Complete(result)
+
+    def _storable(self, run: JobRun, result: str) -> str | None:
+        """Returns the result if the server would accept it, and otherwise a replacement."""
+        try:
+            with self._savepoint():
+                fits = self.call(run, Action.RESULT_FITS, run.queue, result).result()[0][1]
+        except Exception as error:
+            if not is_rejection(error):
+                raise
+            return replace_rejected(run, result, error)
+        return replace_too_large(run, result) if fits == "false" else result
+
+    @contextlib.contextmanager
+    def _savepoint(self) -> Iterator[None]:
+        """Keeps an error in the block from aborting the test's transaction."""
+        if not self._in_transaction:
+            yield
+            return
+        self._query_value("SAVEPOINT jobq_outcome")
+        try:
+            yield
+        except Exception:
+            self._query_value("ROLLBACK TO jobq_outcome")
+            raise
+        finally:
+            self._query_value("RELEASE jobq_outcome")
 
     def _fail(self, run: JobRun, failure: Fail) -> None:
         """Fails the job, falling back to the queue's backoff if the server rejects the delay."""
@@ -288,16 +313,11 @@ class _InlineRunner:
             " retry_in => $5::interval)::text"
         )
         values = str(run.id), run.token, failure.error, str(failure.retry)
-        if self._in_transaction:
-            self._query_value("SAVEPOINT jobq_fail")
         try:
-            self._query_value(sql, *values, failure.retry_in)
+            with self._savepoint():
+                self._query_value(sql, *values, failure.retry_in)
         except Exception as error:
             if failure.retry_in is None or not (sqlstate(error) or "").startswith("22"):
                 raise
             log_invalid_retry_delay(run, error)
-            if self._in_transaction:
-                self._query_value("ROLLBACK TO jobq_fail")
             self._query_value(sql, *values, None)
-        if self._in_transaction:
-            self._query_value("RELEASE jobq_fail")

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 import sys
 
 from .._job.run import JobRun
-
-log = logging.getLogger("jobq")
+from .._log import log
 
 
 def resident_bytes() -> int:

@@ -5,15 +5,13 @@ This releases their jobs, which would otherwise count a crash when the leases ex
 
 from __future__ import annotations
 
-import logging
 import os
 import time
 
 from .._db.connection import Connection
 from .._db.error_class import ErrorClass, classify_error
+from .._log import log
 from ..errors import ServerError
-
-log = logging.getLogger("jobq")
 
 UNDO_INTERVAL = 0.25  # seconds
 # Stop claiming while this many lost claims are still running, so that blocked claims don't pile up

@@ -10,6 +10,7 @@ from __future__ import annotations
 import collections
 import concurrent.futures
 import contextlib
+import functools
 import logging
 import math
 import queue
@@ -26,13 +27,12 @@ from .._job.backoff import log_invalid_retry_delay
 from .._job.error_text import join_truncated
 from .._job.outcomes import Complete, Fail, Release
 from .._job.run import JobRun
+from .._log import log
 from ..errors import Discard, ServerError, sqlstate
-from .job_result import drop_result, too_large
+from .job_result import DROPPED_WITHOUT_REASON, replace_rejected, replace_too_large
 from .operations import OUTCOME_ACTIONS, Operation, send_batch
 from .postponed import AUTO_LOCK_TIMEOUT, MIN_LOCK_TIMEOUT, PostponedOperations
 from .updates import UpdateScheduler, as_rows, batch_by_size, split_update, take_log, take_progress
-
-log = logging.getLogger("jobq")
 
 MAX_LAG = 1.0  # stop claiming while an operation has been pending for this many seconds
 MAX_UNSENT_OPERATIONS = 10_000  # stop claiming above this many pending and postponed operations
@@ -385,7 +385,7 @@ class ResultWriter(threading.Thread):
             operation = batch[int(position or 0) - 1]
             run = operation.run
             if status == "result_too_large":
-                self._drop_result(operation, too_large(operation.values[0]))
+                self._drop_result(operation, replace_too_large)
                 to_resend.append(operation)
             elif status == "out_of_order" and to_resend:
                 to_resend.append(operation)
@@ -453,8 +453,8 @@ class ResultWriter(threading.Thread):
         action, run, state = operation.action, operation.run, sqlstate(error) or ""
         if action is Action.UPDATE and state != "JQ001":
             return split_update(operation)
-        if action is Action.COMPLETE and operation.values[0] is not None:
-            self._drop_result(operation, str(error))
+        if action is Action.COMPLETE and operation.values[0] not in (None, DROPPED_WITHOUT_REASON):
+            self._drop_result(operation, functools.partial(replace_rejected, error=error))
             return [operation]
         if action is Action.FAIL and state.startswith("22"):
             failure = Fail(*operation.values)
@@ -471,12 +471,13 @@ class ResultWriter(threading.Thread):
             return [Operation(Action.FAIL, run, Fail(join_truncated([str(error)])))]
         return []
 
-    def _drop_result(self, operation: Operation, reason: str) -> None:
+    def _drop_result(
+        self, operation: Operation, replace: Callable[[JobRun, str], str | None]
+    ) -> None:
         """Changes a completion whose result the server has rejected, so that it can be resent."""
         operation.run.outcome_rejected = True
         try:
-            drop_result(operation.run, reason)
-            operation.values = (None,)
+            operation.values = (replace(operation.run, operation.values[0]),)
         except Discard as error:
             failure = Fail(join_truncated([str(error)]), retry=False)
             operation.action, operation.values = Action.FAIL, failure

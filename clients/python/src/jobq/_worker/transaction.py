@@ -20,20 +20,21 @@ from .._db.drivers import QueryPlan
 from .._job.actions import WAIT_ACTIONS, Action, build_statement
 from .._job.run import JobRun, PendingResponse
 from .._literals import RunOutcome
-from ..errors import Suspended, sqlstate
-from .job_result import drop_result, too_large
+from ..errors import Suspended
+from .job_result import is_rejection, replace_rejected, replace_too_large
 
 # How long a transaction waits for the results connection, in seconds. Behind a full pooler, that
 # connection may be waiting for the very server connection that the transaction occupies.
 MAX_HAND_OVER = 0.5
 
 _JOB_PARAMS = "CAST({} AS text)::bigint, CAST({} AS text)::bigint"
-_COMPLETE_SQL = f"SELECT jobq.complete({_JOB_PARAMS}, NULL)::text, 'true'"
-# An oversized result must not raise an error, which would abort the transaction.
+_COMPLETE_SQL = f"SELECT jobq.complete({_JOB_PARAMS}, NULL)::text"
+# An oversized result must not raise an error, which would abort the transaction. Instead, the job
+# stays active and the statement returns no row.
 _COMPLETE_WITH_RESULT_SQL = (
-    f"SELECT jobq.complete({_JOB_PARAMS}, CASE WHEN fits THEN value END)::text, fits::text"
-    " FROM CAST(CAST({} AS text) AS jsonb) value,"
-    " coalesce(jobq._result_fits(CAST({} AS text), value), true) fits"
+    f"SELECT jobq.complete({_JOB_PARAMS}, value)::text"
+    " FROM CAST(CAST({} AS text) AS jsonb) value"
+    " WHERE coalesce(jobq._result_fits(CAST({} AS text), value), true)"
 )
 _IS_ACTIVE_SQL = "SELECT 1 FROM jobq.job(CAST({} AS text)::bigint) WHERE state = 'active'"
 
@@ -124,20 +125,36 @@ class JobTransaction:
     def _finish_plan(self, result: str | None) -> QueryPlan[Rows]:
         run = self._run
         if self.outcome == "completed":
-            if result is None:
-                rows = yield _COMPLETE_SQL, [str(run.id), run.token]
-            else:
-                rows = yield _COMPLETE_WITH_RESULT_SQL, [str(run.id), run.token, result, run.queue]
-            if rows[0][0] != "true":
+            if (yield from self._complete_plan(result))[0][0] != "true":
                 raise AlreadyCompleted
-            if result is not None and rows[0][1] != "true":
-                drop_result(run, too_large(result))
         elif (yield _IS_ACTIVE_SQL, [str(run.id)]):
             raise RuntimeError(
                 "the job's suspension was undone by a rollback to a savepoint: do not wait for"
                 " signals or child jobs inside a nested transaction"
             )
         return []
+
+    def _complete_plan(self, result: str | None) -> QueryPlan[drivers.Rows]:
+        """Completes the job, and replaces its result until the server accepts that."""
+        run = self._run
+        while result is not None:
+            # Only the database's encoding can make the server reject a result that we have checked.
+            may_be_rejected = not result.isascii()
+            if may_be_rejected:
+                yield "SAVEPOINT jobq_result", ()
+            try:
+                rows = yield _COMPLETE_WITH_RESULT_SQL, [str(run.id), run.token, result, run.queue]
+            except Exception as error:
+                if not (may_be_rejected and is_rejection(error)):
+                    raise
+                yield "ROLLBACK TO jobq_result", ()
+                result = replace_rejected(run, result, error)
+            else:
+                if rows:
+                    return rows
+                result = replace_too_large(run, result)
+            run.outcome_rejected = True
+        return (yield _COMPLETE_SQL, [str(run.id), run.token])
 
     def _with_updates_first(
         self, unsent: list[tuple[Any, ...]], plan: QueryPlan[Rows]
@@ -149,7 +166,7 @@ class JobTransaction:
             try:
                 yield self._statement(action, tuple(values))
             except Exception as error:
-                if not (sqlstate(error) or "").startswith(("22", "54", "JQ004")):
+                if not is_rejection(error):
                     raise
                 yield "ROLLBACK TO jobq_updates", ()
                 description = "its progress" if action is Action.PROGRESS else "some log lines"

@@ -24,6 +24,7 @@ from .._client.definition import Definition
 from .._db.connection import Url
 from .._db.dequeue import MAX_QUEUE_NAMES
 from .._job.middleware import JobMiddleware, build_chain
+from .._log import log
 from ..errors import Snooze
 from . import runner, signals
 from .claims import Claimer, ClaimOptions
@@ -37,8 +38,6 @@ from .results import ResultWriter
 from .slots import SlotManager
 from .subprocess.imports import ChildImports, check_not_in_child
 from .subprocess.pool import EXIT_TIMEOUT, ProcessPool
-
-log = logging.getLogger("jobq")
 
 MAX_LOGGED_QUEUES = 10  # maximum number of queues to list in the startup message
 ABORT_GRACE = 3.0  # seconds to wait for an aborted handler to return

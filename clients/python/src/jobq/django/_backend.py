@@ -22,15 +22,17 @@ from .._checks import option_hint
 from .._client.enqueue import parse_job_id, send_jobs
 from .._client.manage_jobs import JobInfo, get_job
 from .._db import drivers
-from .._db.json import pack, to_jsonb, unpack
+from .._db.json import pack, unpack
 from .._db.queue_settings import QueueOptions
+from .._db.value_check import to_jsonb
 from .._db.values import Key
 from .._job import middleware as _middleware
 from .._job.middleware import NewJob
 from .._job.run import DEFAULT_PRIORITY
 from .._text import Interval
+from ..errors import ResultDropped
 from . import _interface, _stored
-from ._interface import TaskResult, TaskResultStatus, normalize_json
+from ._interface import TaskResultStatus, normalize_json
 
 QUEUE_DEFAULTS = {"max_attempts": 1}  # Django tasks aren't retried by default
 MIDDLEWARE_OPTIONS = ("around_job", "around_enqueue")
@@ -63,6 +65,20 @@ class Task(_interface.Task):
     writes to the backend's database are covered. If that is not `"default"`, the backend needs the
     `holds_task_data` option.
     """
+
+
+class TaskResult(_interface.TaskResult):
+    """Django's `TaskResult`, whose `return_value` raises `ResultDropped` if it was not stored."""
+
+    __slots__ = ()
+
+    @property
+    def return_value(self) -> Any:
+        """The task's return value."""
+        # The error stands in for the value, so that refresh() copies it too.
+        if isinstance(value := super().return_value, ResultDropped):
+            raise ResultDropped(value.job_id, value.reason)
+        return value
 
 
 def import_task(path: str | None) -> _interface.Task:
@@ -274,7 +290,9 @@ class Backend(_interface.BaseTaskBackend):
             worker_ids=[worker or "" for worker, _ in attempts],
         )
         # Django has no public way to set the return value. Its built-in backends also do this.
-        object.__setattr__(result, "_return_value", unpack(job.result))
+        dropped = job.result_dropped
+        value = unpack(job.result) if dropped is None else ResultDropped(job.id, dropped)
+        object.__setattr__(result, "_return_value", value)
         return result
 
     def check(self, **kwargs: Any) -> Iterator[checks.CheckMessage]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import copy
 import dataclasses
@@ -22,20 +21,21 @@ from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
 from .._client.definition import Definition
-from .._client.manage_jobs import JobInfo, parse_job
+from .._client.manage_jobs import JobInfo, parse_job, with_checked_result
 from .._db.json import pack
 from .._job.actions import Action
 from .._job.job import Job
 from .._job.outcomes import COMMITTED, Complete, NoHandler
+from .._job.result_codec import RETURN_NOTHING
 from .._job.run import JobLookup, JobRun
 from .._worker import django_orm
 from .._worker.claims import MAX_UNHANDLED_NAMES
+from .._worker.job_result import drop_result
 from ..errors import Discard, Snooze, raise_if_outcome, unwrap_exception_group
 from . import _stored
 from ._backend import Backend, import_task
 from ._interface import TaskContext, normalize_json, signals
 
-SMALL_RESULT_BYTES = 1000  # results up to this size skip the server-side size check
 # Copied for each attempt, to avoid the signature inspection in Definition's constructor.
 _DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
 
@@ -177,54 +177,29 @@ class _TaskAttempt:
             now = active.started_at + datetime.timedelta(
                 seconds=time.monotonic() - lookup.queued_at
             )
-            self._completed_job = dataclasses.replace(
-                active, state="completed", result=packed, finished_at=now
+            self._completed_job = with_checked_result(
+                dataclasses.replace(active, state="completed", result=packed, finished_at=now)
             )
         return packed
 
     def _pack_result(self, value: Any) -> Any:
-        """Converts a return value for storage.
-
-        If the value cannot be stored, this raises an error so that the task fails, as Django
-        expects.
-        """
+        """Converts a return value for storage, or drops it if Django does not accept it."""
         try:
-            packed = pack(normalize_json(value))
-        except (TypeError, ValueError) as error:
-            raise TypeError(f"the return value is not JSON serializable: {error}") from error
-        text = json.dumps(packed)
-        if len(text) > SMALL_RESULT_BYTES and self._is_too_large(text):
-            raise ValueError("the return value is larger than the queue's max_payload_bytes")
-        return packed
-
-    def _is_too_large(self, result: str) -> bool:
-        """Asks the server whether the result exceeds the queue's size limit.
-
-        If the job is aborted, we stop waiting and return False. A child process that kept waiting
-        would be killed, and the result would be lost.
-
-        An atomic task uses its own transaction, because behind a full pooler, the worker's
-        connection may be waiting for that transaction to finish.
-        """
-        response = self._run.call(Action.RESULT_FITS, self._run.queue, result)
-        assert isinstance(response, concurrent.futures.Future)
-        while not concurrent.futures.wait([response], timeout=0.1).done:
-            if self._run.abort_reason is not None:
-                return False
-        return response.result()[0][1] == "false"
+            return pack(normalize_json(value))
+        except (TypeError, ValueError, RecursionError) as error:
+            reason = f"the return value is not JSON-serializable: {error}. {RETURN_NOTHING}"
+        return json.loads(drop_result(self._run, reason))
 
     def _recorded_job(self) -> JobInfo:
         """Returns the job once its outcome is recorded, skipping the lookup if it completed."""
         run = self._run
         # Drop the reference now, since this object is in a reference cycle with the run.
         completed, self._completed_job = (self._completed_job, None)
-        if completed is not None:
-            if run.report is COMMITTED:
-                return completed
-            if type(run.report) is Complete:
+        if completed is not None and type(run.report) is Complete:
+            if run.report is not COMMITTED:
                 run.writer.call(run, Action.FLUSH).result()
-                if not run.outcome_rejected:
-                    return completed
+            if not run.outcome_rejected:
+                return completed
         return _require_job(run.look_up())
 
     def on_finished(self, run: JobRun) -> None:

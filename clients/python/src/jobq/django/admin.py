@@ -121,7 +121,9 @@ class JobAdmin(admin.ModelAdmin):
         fields = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
         fields += ["unique_key", "enqueued_at", "run_at", "started_at", "finished_at"]
         texts = {"Arguments": _pretty_json(job.payload)}
-        if job.state == "completed":
+        if job.result_dropped is not None:
+            texts["Return value"] = f"The return value was dropped: {job.result_dropped}"
+        elif job.state == "completed":
             texts["Return value"] = _pretty_json(job.result)
         for failure in job.failures:
             texts[f"Error on attempt {failure.attempt}"] = failure.error

@@ -35,7 +35,7 @@ from ..limits import resident_bytes
 JOB_FIELDS = (
     *("id", "token", "name", "queue", "payload", "attempt", "max_attempts"),
     *("group_key", "steps", "timeout_ms", "has_predecessor", "priority", "enqueued_at"),
-    *("flags", "stuck_after", "attempts_used", "attempt_limit"),
+    *("flags", "stuck_after", "attempts_used", "attempt_limit", "payload_text"),
     "deadline",  # all processes share the monotonic clock
 )
 
@@ -123,7 +123,7 @@ class _HandlerServer:
         else:
             outcome = runner.run_in_thread(run, self._loop)
         # Free these before Django's cleanup, which an unfinished row generator would block.
-        run.payload = None
+        run.payload = run.payload_text = None
         run.clear_errors()
         return outcome
 

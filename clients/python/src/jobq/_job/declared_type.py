@@ -1,0 +1,110 @@
+"""Converts values of a declared type to and from JSON, and refuses those that would change."""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+import datetime
+import functools
+import json
+from typing import Any
+
+from .._db.json import as_stored
+from .._db.value_check import Mode, check_strings, member_path, to_jsonb
+from .decimals import DecimalFields
+from .validation_errors import validate_privately
+
+_DUMP_OPTIONS: dict[str, Any] = {"by_alias": True, "round_trip": True, "warnings": False}
+_encode = json.JSONEncoder(default=float).encode  # a Decimal here stands for a JSON number
+
+
+class DeclaredType:
+    """A type that is not plain JSON. The constructor raises if pydantic doesn't support it."""
+
+    def __init__(self, hint: Any) -> None:
+        import pydantic
+
+        self._adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(hint)
+
+    @functools.cached_property
+    def _decimals(self) -> DecimalFields:
+        self._adapter.validator.title  # noqa: B018 (resolves any forward references)
+        return DecimalFields(dict(self._adapter.core_schema))
+
+    @property
+    def has_decimals(self) -> bool:
+        return self._decimals.exist
+
+    def restore(self, value: Any) -> Any:
+        """Converts parsed JSON to this type. Raises ValueError if it doesn't match."""
+        return validate_privately(self._adapter.validate_json, _encode(self._decimals.quote(value)))
+
+    def serialize(self, value: Any, name: str, mode: Mode) -> str:
+        """Returns the value as JSON. Raises TypeError or ValueError if it doesn't round-trip."""
+        plain = json.loads(self._dump(value, name))
+        text = to_jsonb(plain, name)
+        try:
+            restored = self.restore(as_stored(plain))
+        except ValueError as error:
+            mismatch: Exception = error
+        else:
+            if (change := _find_change(value, restored, name, mode)) is None:
+                return text
+            mismatch = TypeError(f"{change}. Check that the declared type is the exact type")
+        to_jsonb(value, name)  # this has a better message for NaN or a secret
+        raise mismatch
+
+    def _dump(self, value: Any, name: str) -> bytes:
+        """Serializes a value with pydantic, whose own errors lack the path and may quote it."""
+        try:
+            encoded = self._adapter.dump_json(value, **_DUMP_OPTIONS)
+        except ValueError:
+            encoded = None
+        if encoded is None:
+            to_jsonb(value, name)
+            raise TypeError(f"{name} is not JSON-serializable as its declared type")
+        if "\N{REPLACEMENT CHARACTER}".encode() in encoded:  # may replace a surrogate in a key
+            check_strings(self._adapter.dump_python(value, **_DUMP_OPTIONS), name)
+        return encoded
+
+
+def _fields(value: Any) -> dict[str, Any] | None:
+    """Returns the data in a dataclass or model, whose own `==` may ignore some of it."""
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
+    if not hasattr(value, "__pydantic_fields_set__"):
+        return None
+    fields = {name: getattr(value, name, None) for name in type(value).model_fields}
+    for name in ("__pydantic_extra__", "__pydantic_private__"):
+        fields |= getattr(value, name, None) or {}
+    return fields
+
+
+def _find_change(sent: Any, received: Any, path: str, mode: Mode) -> str | None:
+    """Describes the first difference between a value and its restored copy, if there is one."""
+    if sent is received:
+        return None
+    if type(sent) is tuple and type(received) is list and mode is Mode.STEP:
+        sent = list(sent)
+    is_same_type = type(sent) is type(received)
+    if isinstance(sent, dict) and isinstance(received, dict):
+        if sent.keys() != received.keys():
+            return f"{path} would come back with different keys"
+        if isinstance(received, collections.OrderedDict) and list(sent) != list(received):
+            return f"{path} would come back in a different order"
+        pairs = [(member_path(path, key), item, received[key]) for key, item in sent.items()]
+    elif is_same_type and isinstance(sent, list | tuple) and len(sent) == len(received):
+        pairs = [(f"{path}[{n}]", item, received[n]) for n, item in enumerate(sent)]
+    elif is_same_type and (fields := _fields(sent)) is not None:
+        return _find_change(fields, _fields(received), path, mode)
+    elif sent == received or (is_same_type and _is_same_time(sent, received)):
+        return None
+    else:
+        change = "with a different value" if is_same_type else f"as {type(received).__name__}"
+        return f"{path} has type {type(sent).__name__}, and would come back {change}"
+    return next(filter(None, (_find_change(a, b, where, mode) for where, a, b in pairs)), None)
+
+
+def _is_same_time(sent: Any, received: Any) -> bool:
+    """During a daylight saving time transition, `==` is never true across time zones."""
+    return isinstance(sent, datetime.datetime) and sent.isoformat() == received.isoformat()
