@@ -29,7 +29,6 @@ from .calls import (
 )
 
 MAX_PAGE_SIZE = 1000  # jobs per jobq.list_jobs() call
-MAX_REDRIVE_JOBS = 1_000_000  # jobs per jobq.redrive() call
 
 _JOB_ID_PARAM = "CAST({} AS text)::bigint"
 ERROR_KIND_COLUMN = "CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind"
@@ -502,7 +501,7 @@ def retry_dead_jobs(
     *,
     job_ids: Iterable[int] | Unset = UNSET,
     error_kind: str | Unset = UNSET,
-    max_jobs: int = MAX_REDRIVE_JOBS,
+    max_jobs: int | Unset = UNSET,
     keep_steps: bool = True,
 ) -> int | Awaitable[int]:
     """Retries a queue's dead jobs with a fresh set of attempts.
@@ -515,7 +514,7 @@ def retry_dead_jobs(
         queue: The queue name.
         job_ids: Retry only these jobs. An empty list matches none.
         error_kind: Retry only jobs with this `error_kind`, as found in `JobInfo`.
-        max_jobs: The maximum number of jobs to retry. The default and upper limit is 1,000,000.
+        max_jobs: The maximum number of jobs to retry, up to 1,000,000. Defaults to all.
         keep_steps: Whether workflows keep their completed steps. With `False`, every step runs
             again. Defaults to `True`.
 
