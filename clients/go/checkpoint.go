@@ -15,13 +15,17 @@ const checkpointStep = "jobq.checkpoint"
 // not. In a transactional handler, the checkpoint commits or rolls back with the transaction. You
 // can still save one after the handler was aborted, even though ctx is cancelled.
 //
-// It returns an error if the value is too large or cannot be encoded, and [ErrLost] if the lease
-// was lost. It also fails after a step's error that is not a [StepFailed], so that the job cannot
-// move past that step. The previous checkpoint then remains.
+// If the job has been cancelled, it saves the value and then returns an error, so that a loop
+// stops.
+//
+// It returns an error if the value is too large or would lose data as described for
+// [Definition.Enqueue], and [ErrLost] if the lease was lost. It also fails after a step's error that
+// is not a [StepFailed], so that the job cannot move past that step. The previous checkpoint then
+// remains.
 func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
-	text, err := encodeCheckpoint(value)
+	text, err := encodeRoundTrip("value", value)
 	if err != nil {
-		return err
+		return fmt.Errorf("jobq: the checkpoint is not JSON-serializable: %w", err)
 	}
 	return j.guard(ctx, j.saveCheckpoint(ctx, func(context.Context) error {
 		tx := j.tx.Load()
@@ -31,15 +35,20 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 		// Serialize concurrent calls so that the cached value matches the one on the server.
 		j.checkpointMu.Lock()
 		defer j.checkpointMu.Unlock()
-		_, err := j.execute(tx,
+		resp, err := j.execute(tx,
 			&operation{action: actionCheckpoint, text: checkpointStep, value: text},
-			"SELECT jobq.step($1, $2, $3, $4::text::jsonb, 'replace')::text, NULL",
+			"SELECT jobq._step($1, $2, $3, $4::text::jsonb, true), NULL",
 			checkpointStep, string(text))
-		if err == nil {
-			j.checkpoint.Store(&text)
-			j.onSaved(tx, checkpointStep)
+		if err != nil {
+			return err
 		}
-		return err
+		j.checkpoint.Store(&text)
+		j.usedNames().checkpoints.Add(1)
+		j.onSaved(tx, checkpointStep)
+		if resp.status == statusCancel {
+			return j.interruptIfAborted(ctx, abortErrors[AbortCancelled])
+		}
+		return nil
 	}))
 }
 
@@ -54,19 +63,8 @@ func Checkpoint[T any](job *Job) (value T, found bool, err error) {
 	if !found {
 		return value, false, nil
 	}
-	if value, err = decodePayload[T](text); err != nil {
+	if err = decodeValue("value", text, &value); err != nil {
 		err = fmt.Errorf("jobq: cannot decode the checkpoint: %w", err)
 	}
 	return value, true, err
-}
-
-func encodeCheckpoint(value any) ([]byte, error) {
-	text, err := marshalStorable("value", value)
-	if string(text) == "{}" && hasOnlyUnexported(value) {
-		err = fmt.Errorf("%T has no exported fields (capitalize the field names)", value)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("jobq: the checkpoint is not JSON-serializable: %w", err)
-	}
-	return text, nil
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 )
@@ -25,8 +26,11 @@ type Child struct {
 	ID int64
 	// How the child finished. This is never MemberWaiting.
 	State MemberState
-	// The handler's return value, if the job has completed.
+	// The handler's return value, if the job has completed. If it was dropped, Result is nil, so
+	// json.Unmarshal fails.
 	Result json.RawMessage
+	// A *ResultDroppedError if the job has completed but its result could not be stored, or nil.
+	ResultDropped error `json:"result_dropped,omitempty"`
 	// The error message, if the child is dead. It is shortened if many children have failed.
 	Error string
 }
@@ -82,7 +86,10 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[
 //
 // It returns the children's results in payload order. It returns an error if any child did not
 // complete, once all have finished. That error is a [*ChildFailed], and the other children's
-// results are still returned. A child whose result cannot be stored is dead.
+// results are still returned.
+//
+// A child whose result cannot be stored is dead, except under jobq-run. There it completes, and
+// RunMany returns [ErrResultDropped], which marks the job dead if the handler returns it.
 func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definition[T],
 	payloads []T,
 	options ...ChildOption) ([]R, error) {
@@ -111,7 +118,10 @@ func (c Child) decodeResult(target any) error {
 	if c.State != MemberCompleted {
 		return nil
 	}
-	if err := json.Unmarshal(coalesce(c.Result, []byte("null")), target); err != nil {
+	if c.ResultDropped != nil { // a retry would read the same result
+		return fmt.Errorf("%w%.0w", c.ResultDropped, Discard(c.ResultDropped.Error()))
+	}
+	if err := decodeValue("result", coalesce(c.Result, []byte("null")), target); err != nil {
 		return fmt.Errorf("cannot decode the result of child %d: %w", c.ID, err)
 	}
 	return nil
@@ -153,7 +163,7 @@ func Start[R, T any](ctx context.Context, job *Job, step string, child Definitio
 		}
 		if job.runner == nil {
 			children, err := child.performChildren(ctx, job, []T{payload})
-			handle.wait = func() ([]Child, error) { return children, nil }
+			handle.wait = func() ([]Child, error) { return slices.Clone(children), nil }
 			return err
 		}
 		return child.serializeChildren(ctx, []T{payload}, options, func(jobs []byte) error {
@@ -173,7 +183,7 @@ func Start[R, T any](ctx context.Context, job *Job, step string, child Definitio
 //
 // While the child runs, Result returns [ErrSuspended], as [Run] does. A job can wait for only one
 // thing at a time, so do not call it from parallel goroutines. It returns a [*ChildFailed] if the
-// child did not complete.
+// child did not complete, and [ErrResultDropped] as [RunMany] does.
 func (h *ChildHandle[R]) Result(ctx context.Context) (result R, err error) {
 	child := h.finished.Load()
 	if child == nil {
@@ -218,6 +228,9 @@ func (j *Job) childOutcomes(ctx context.Context, step, childName string, onBegin
 	}
 	if err := j.checkedWait(ctx, find, send); err != nil {
 		return nil, err
+	}
+	for i, child := range children {
+		children[i].Result, children[i].ResultDropped = splitResult(child.ID, child.Result)
 	}
 	failure, failed := finalFailure{name: step}, saved
 	if saved == nil {
@@ -314,7 +327,7 @@ func (d Definition[T]) serializeChildren(ctx context.Context, payloads []T, opti
 			elements[i] = calls[i].encodeJobOptions(job.Headers)
 			elements[i]["queue"], elements[i]["payload"] = d.queue, job.Payload
 		}
-		text, err := marshalStorable("children", elements)
+		text, err := encodeValue("children", elements)
 		if err != nil {
 			return fmt.Errorf("jobq: the child jobs are not JSON-serializable: %w", err)
 		}
@@ -333,7 +346,7 @@ const awaitChildrenSQL = `LATERAL (
 
 // spawnSQL is like awaitChildrenSQL, but is an expression for the status, and does not wait.
 const spawnSQL = `CASE WHEN NOT jobq._can_create_queue(q)
-	THEN jobq.spawn(j, t, step, jobs::jsonb)::text END`
+	THEN jobq._spawn(j, t, step, jobs::jsonb) END`
 
 // spawnArgumentsSQL is a FROM item with the arguments of either statement, for a single job.
 const spawnArgumentsSQL = `(VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text))
@@ -363,6 +376,9 @@ func (j *Job) spawn(
 	send := func() (operationResponse, error) {
 		fresh := request // the results loop owns each operation that it gets
 		resp, err := j.execute(tx, &fresh, query, step, string(request.value), queue)
+		if resp.status == statusCancel {
+			return resp, abortErrors[AbortCancelled]
+		}
 		if err == nil && resp.status != "" {
 			j.onSaved(tx, step)
 		}
@@ -388,13 +404,13 @@ func (j *Job) spawn(
 func (d Definition[T]) performChildren(
 	ctx context.Context, parent *Job, payloads []T,
 ) (children []Child, err error) {
-	if parent.performWorker.runner.handlers.byName[d.name] == nil {
+	if !parent.performWorker.runner.handlers.has(d.queue, d.name) {
 		return nil, noHandlerError(d.name)
 	}
 	asChild := performOption(func(p *performConfig) { p.signals, p.isChild = parent.signals, true })
 	for i, payload := range payloads {
 		child := Child{ID: int64(i), State: MemberCompleted}
-		result, err := Perform(ctx, parent.performWorker, d, payload, asChild)
+		result, err := performRaw(ctx, parent.performWorker, d, payload, asChild)
 		child.Result = asStored(coalesce(result, []byte("null")))
 		if errors.Is(err, ErrSuspended) {
 			return nil, parent.checkSuspended(statusSuspended)

@@ -93,9 +93,9 @@ func (m *dashboardMount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (m *dashboardMount) log() Logger {
 	if m.options.Logger == nil {
-		return slog.Default()
+		return escapingLogger{slog.Default()}
 	}
-	return m.options.Logger
+	return escapingLogger{m.options.Logger}
 }
 
 // authorize returns a valid user, or the zero value to deny the request.

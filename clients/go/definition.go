@@ -27,8 +27,9 @@ type Definition[T any] struct {
 // defaults for every enqueue. It does not access the database, so you can use it in a package-level
 // variable.
 //
-// A handler for the name "*" receives the queue's jobs that have no other handler. Use
-// json.RawMessage as T to accept any payload. Jobs enqueued without a name have the name "".
+// A handler for the name "*" receives the jobs that have no other handler, but only from its own
+// queue, which can be a pattern such as "mail*". Use json.RawMessage as T to accept any payload.
+// Jobs enqueued without a name have the name "".
 func Define[T any](name, queue string, options ...EnqueueOption) Definition[T] {
 	return Definition[T]{name: name, queue: queue, options: options}
 }
@@ -65,11 +66,12 @@ func (d Definition[T]) withKey(name string, key func(T) string) Definition[T] {
 // If db is in a transaction, the job commits or rolls back with it. It requires the enqueue
 // privilege. The first enqueue creates the queue, if your role may create queues.
 //
-// The payload is encoded with encoding/json, so only exported fields are stored. Enqueue rejects
-// invalid UTF-8, and integers that would lose precision in a field of type any.
+// The payload is encoded with encoding/json. Enqueue returns an error if that would lose data, such
+// as an unexported field that is set, invalid UTF-8, or a large integer in a field of type any. To
+// omit a field on purpose, tag it json:"-".
 //
 // It returns the job ID. For a duplicate unique key, this is the existing job's ID, or 0 with
-// [ConflictSkip].
+// [ConflictSkip]. If a job with another name holds the key, the call fails with SQLSTATE 22023.
 func (d Definition[T]) Enqueue(
 	ctx context.Context, db DB, payload T, options ...EnqueueOption,
 ) (id int64, err error) {
@@ -130,7 +132,7 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 		AND state IN ('ready', 'delayed', 'suspended', 'pending', 'active')`,
 		d.queue, d.name).Scan(&payloadsJSON)
 	if err == nil {
-		err = json.Unmarshal([]byte(payloadsJSON), &payloads)
+		err = decodeValue("payloads", []byte(payloadsJSON), &payloads)
 	}
 	return payloads, withHint(err)
 }
@@ -141,7 +143,8 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 // or enqueue if your role enqueued the job. The only option is [UniqueKey], which deduplicates
 // signals with the same name. Use it if the sender may retry, as webhooks do.
 //
-// The status tells you whether the signal woke the job or was stored for later.
+// The status tells you whether the signal woke the job or was stored for later. If your role has
+// only other privileges on the job's queue, the call fails with SQLSTATE 42501.
 func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 	options ...SignalOption) (status SignalStatus, err error) {
 	if err := checkJobIDs(job); err != nil {
@@ -155,11 +158,12 @@ func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 	if arg, ok := a.args["unique_key"]; ok {
 		key = &arg.value
 	}
-	value, err := marshalStorable("payload", payload)
-	if err == nil {
-		const query = "SELECT jobq.signal($1, $2, $3::text::jsonb, $4)"
-		err = db.QueryRow(ctx, query, job, name, string(value), key).Scan(&status)
+	value, err := encodeValue("payload", payload)
+	if err != nil {
+		return "", fmt.Errorf("jobq: the signal is not JSON-serializable: %w", err)
 	}
+	const query = "SELECT jobq.signal($1, $2, $3::text::jsonb, $4)"
+	err = db.QueryRow(ctx, query, job, name, string(value), key).Scan(&status)
 	return status, withHint(err)
 }
 
@@ -260,7 +264,7 @@ func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) 
 	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)",
 		[]any{queue, string(job.Payload), jobOptions["name"]}
 	if delete(jobOptions, "name"); len(jobOptions) > 0 {
-		text, err := marshalStorable("", jobOptions)
+		text, err := encodeValue("", jobOptions)
 		if err != nil {
 			return 0, fmt.Errorf("jobq: the headers are not JSON-serializable: %w", err)
 		}
@@ -306,7 +310,7 @@ func (a *sqlCall) send(
 		a.add("payload", "jsonb", string(payloads[0]))
 	}
 	if hasHeaders {
-		text, err := marshalStorable("headers", allHeaders)
+		text, err := encodeValue("headers", allHeaders)
 		if err != nil {
 			return fmt.Errorf("jobq: the headers are not JSON-serializable: %w", err)
 		}

@@ -93,6 +93,7 @@ const (
 	flagCrashUsesAttempt = 1 << iota
 	flagChild
 	flagFinishedWaits
+	flagBatchMember
 )
 
 // parse fills in the job from its line of a claim response, and reports whether it has a timeout.
@@ -113,7 +114,7 @@ func (j *Job) parse(line []byte, previous *Job) (hasTimeout bool) {
 	j.attemptsUsed.Store(attemptsUsed)
 	j.attemptLimit = int32(j.MaxAttempts-j.Attempt) + attemptsUsed
 	j.crashUsesAttempt, j.isChild = flags&flagCrashUsesAttempt != 0, flags&flagChild != 0
-	j.hasFinishedWaits = flags&flagFinishedWaits != 0
+	j.hasFinishedWaits, j.isBatchMember = flags&flagFinishedWaits != 0, flags&flagBatchMember != 0
 	return remaining != nil
 }
 

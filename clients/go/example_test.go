@@ -92,7 +92,7 @@ func ExampleRunMany() {
 		if err != nil {
 			return nil, err
 		}
-		answer, err := job.SuspendAny(ctx, "answer", []string{"accepted", "declined"}, 0, nil)
+		answer, err := job.SuspendAny(ctx, "answer", []string{"accepted", "declined"}, jobq.Forever, nil)
 		return fmt.Sprint(prices, " ", answer), err
 	})
 

@@ -151,7 +151,7 @@ func TestStepFailedJoinedWithErrSuspendedCommits(t *testing.T) {
 	jobq.HandleTx(w, kind, pool,
 		func(ctx context.Context, _ int, job *jobq.Job, _ pgx.Tx) (any, error) {
 			payErr := stepWith(ctx, job, "pay", jobq.Discard("declined"))
-			_, waitErr := job.Suspend(ctx, "refunded", 0, nil)
+			_, waitErr := job.Suspend(ctx, "refunded", jobq.Forever, nil)
 			return nil, errors.Join(payErr, waitErr)
 		})
 	must(kind.Enqueue(ctx, pool, 0))
@@ -200,7 +200,7 @@ func TestSelectOverTwoWaitsIsFatal(t *testing.T) {
 			err := perform(t, func(ctx context.Context, job *jobq.Job) error {
 				done := make(chan bool, 2)
 				wait := func(signal string) {
-					_, _ = job.Suspend(ctx, signal, 0, nil)
+					_, _ = job.Suspend(ctx, signal, jobq.Forever, nil)
 					done <- true
 				}
 				go wait("approved")

@@ -41,6 +41,10 @@ func txHasEnded(ctx context.Context, db DB) bool {
 // another outcome, return [Snooze], [RetryIn] or [Discard], as either the error or the result. A
 // job can run more than once, for example after a crash, so make the handler idempotent.
 //
+// If the result is too large or would lose data as JSON, the job still completes, and whoever reads
+// the result gets [ErrResultDropped]. A child job is marked dead instead, and so is a batch member
+// whose result is too large.
+//
 // A panic also fails the attempt. Pass ctx to anything that can block: it is cancelled when the
 // handler should stop, and [Job.Reason] says why. If the job has a timeout, ctx has its deadline,
 // and reports context.DeadlineExceeded once that has passed.
@@ -65,8 +69,8 @@ func register[T any](w *Worker, definition Definition[T],
 			definition.name, definition.queue))
 	}
 	run := func(ctx context.Context, job *Job) ([]byte, error) {
-		payload, err := decodePayload[T](job.payload)
-		if err != nil {
+		var payload T
+		if err := decodeValue("payload", job.payload, &payload); err != nil {
 			return nil, fmt.Errorf("cannot decode the payload into the handler's payload type: "+
 				"%w. Change the type or the code that enqueues the job so that they match", err)
 		}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 )
 
+const catchAll = "*" // the name of a handler for all other jobs in its queue
+
 // handler runs the jobs of one definition.
 type handler struct {
 	// run returns the job's result as JSON, or nil if there is none.
@@ -19,7 +21,7 @@ type handler struct {
 // doc/reference/workers.md.
 type handlerRegistry struct {
 	byQueue map[string]map[string]*handler
-	byName  map[string]*handler // the first handler registered under each name
+	byName  map[string]*handler // the first handler registered under each name, except catchAll
 }
 
 func newHandlerRegistry() handlerRegistry {
@@ -35,7 +37,7 @@ func (h handlerRegistry) add(queue, name string, entry *handler) {
 		h.byQueue[queue] = map[string]*handler{}
 	}
 	h.byQueue[queue][name] = entry
-	if h.byName[name] == nil {
+	if name != catchAll && h.byName[name] == nil {
 		h.byName[name] = entry
 	}
 }
@@ -54,15 +56,27 @@ func (h handlerRegistry) forJob(job *Job) *handler {
 				return only
 			}
 		}
-		return queueHandlers["*"]
+		return queueHandlers[catchAll]
 	}
 	if exactMatch := h.byName[job.Name]; exactMatch != nil {
 		return exactMatch
 	}
-	if wildcard := queueHandlers["*"]; wildcard != nil {
+	if wildcard := queueHandlers[catchAll]; wildcard != nil {
 		return wildcard
 	}
-	return h.byName["*"]
+	var best *handler
+	longest := 0
+	for pattern, handlers := range h.byQueue {
+		if len(pattern) > longest && matchesQueue(pattern, job.Queue) && handlers[catchAll] != nil {
+			best, longest = handlers[catchAll], len(pattern)
+		}
+	}
+	return best
+}
+
+// has reports whether a handler with this name would serve a job in this queue.
+func (h handlerRegistry) has(queue, name string) bool {
+	return h.byQueue[queue][name] != nil || h.byName[name] != nil
 }
 
 // isDeadLetter reports whether the job's jobq_origin header refers to another job in another queue.

@@ -104,7 +104,8 @@ func (in *inlineRunner) claim(queues string) *Job {
 	if !found {
 		return nil
 	}
-	job := &Job{runner: in.runner, lifecycle: lifecycle{mu: in.runner.mu, ctx: in.ctx}}
+	job := &Job{runner: in.runner, lifecycle: lifecycle{mu: in.runner.mu}}
+	job.ctx, job.cancel = context.WithCancel(in.ctx)
 	job.tx.Store(&jobTransaction{db: in.db})
 	job.parse([]byte(line), &Job{})
 	return job
@@ -113,6 +114,7 @@ func (in *inlineRunner) claim(queues string) *Job {
 // run runs a job inside a savepoint. The savepoint stands in for a transactional handler's
 // transaction, and keeps a failed query from aborting the test's transaction.
 func (in *inlineRunner) run(job *Job) {
+	defer job.cancel()
 	if in.queryValue("SAVEPOINT jobq_job"); in.err != nil {
 		return
 	}
@@ -150,7 +152,7 @@ func (in *inlineRunner) run(job *Job) {
 		in.queryValue("SELECT jobq.release($1, $2, $3::text::interval, $4)::text",
 			job.ID, job.Token, requested.delay, errorText(err))
 	default:
-		if !isExplicit && in.handlerErr == nil {
+		if !isExplicit && job.outcome != RunCancelled && in.handlerErr == nil {
 			in.handlerErr = &HandlerError{fmt.Sprintf("%v failed: %v", job, err), err}
 		}
 		retry := !requested.noRetry && !job.retryPlan.noRetry
@@ -159,8 +161,8 @@ func (in *inlineRunner) run(job *Job) {
 	}
 }
 
-// complete completes a job. If it is a child job whose result is too large, it returns Discard
-// instead.
+// complete completes a job. If the job must die because its result cannot be stored, it returns
+// Discard instead.
 func (in *inlineRunner) complete(job *Job, result []byte) (err error) {
 	if in.queryValue("SAVEPOINT jobq_complete"); in.err != nil {
 		return nil

@@ -1,10 +1,12 @@
 package jobq
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -44,6 +46,9 @@ type Job struct {
 	checkpoint   atomic.Pointer[[]byte] // latest checkpoint saved in this run, or nil
 	checkpointMu sync.Mutex             // serializes SaveCheckpoint calls
 
+	warnedAboutReport atomic.Bool // see encodeReport
+	resultIsOptional  bool        // the job completes even if its result is dropped
+
 	tx atomic.Pointer[jobTransaction] // the handler's or test's transaction, or nil
 
 	lifecycle
@@ -62,6 +67,7 @@ type Job struct {
 	countsTowardLimit bool // the job is included in the MaxJobs count
 	crashUsesAttempt  bool // a crash would count as a failed attempt
 	isChild           bool // a parent job will read the result
+	isBatchMember     bool // a batch's callback may read the result
 	hasFinishedWaits  bool // an earlier run has finished a wait
 	startedInTx       bool // a transactional handler got its transaction, and was called
 	missedByHeartbeat bool // a heartbeat found the lease gone while the job was leaving it
@@ -105,11 +111,25 @@ func (j *Job) IsLastAttempt() bool { return j.attemptsUsed.Load() >= j.attemptLi
 func (j *Job) Deadline() (time.Time, bool) { return j.deadline, !j.deadline.IsZero() }
 
 // Header decodes the named header into value, which must be a pointer. It returns false if the
-// header is missing.
+// header is missing or does not fit value. If the header has an integer that a float64 cannot hold,
+// its numbers decode into any as [json.Number].
 func (j *Job) Header(name string, value any) bool {
 	headers := map[string]json.RawMessage{}
 	_ = json.Unmarshal(j.headers, &headers)
-	return headers[name] != nil && json.Unmarshal(headers[name], value) == nil
+	text := headers[name]
+	if text == nil {
+		return false
+	}
+	if decodeValue(name, text, value) == nil {
+		return true
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	if decoder.Decode(value) != nil {
+		return false
+	}
+	reencoded, _ := json.Marshal(value)
+	return findRounded(text, reencoded, isInteger) == nil
 }
 
 // Headers returns all headers as a raw JSON object.
@@ -118,9 +138,9 @@ func (j *Job) Headers() json.RawMessage { return coalesce(j.headers, []byte("{}"
 // Progress reports the job's progress as any JSON value, for [GetJob] and the dashboard.
 //
 // It returns immediately, so call it as often as you like. The worker stores the latest value at
-// most once a second. It returns an error if the value cannot be encoded.
+// most once a second. The value is encoded as in [Job.Log], with the same errors.
 func (j *Job) Progress(value any) error {
-	text, err := json.Marshal(value)
+	text, err := j.encodeReport("progress value", value)
 	if err == nil {
 		j.bufferUpdate(func() { j.updates.progress = text })
 	}
@@ -145,12 +165,13 @@ func (j *Job) Progress(value any) error {
 //
 // Steps can run in parallel goroutines. Before the job fails or suspends, the running steps finish
 // and are saved. Once the job is suspended or aborted, or its handler has failed, Step returns an
-// error without calling do. A result that do has returned is saved even if ctx is cancelled.
+// error without calling do. A result that do has returned is saved even if ctx is cancelled. Saving
+// it also detects a cancellation, so no later step starts.
 //
-// It returns the result after a round trip through jsonb, even on the first run, so only exported
-// fields survive and object keys are reordered. It returns an error if the result is too large or
-// cannot make that round trip. The job is then marked dead without a retry, even if the handler
-// ignores the error.
+// It returns the result after a round trip through jsonb, even on the first run, so object keys are
+// reordered. It returns an error if the result is too large, or would lose data as described for
+// [Definition.Enqueue]. The job is then marked dead without a retry, even if the handler ignores
+// the error.
 func Step[T any](ctx context.Context, job *Job, name string,
 	do func(context.Context) (T, error)) (result T, err error) {
 	err = job.namedStep(ctx, name, func(ctx context.Context, fullName string) (err error) {
@@ -169,7 +190,7 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 		return result, err
 	}
 	if stored, ok := job.storedStep(name); ok {
-		if err = json.Unmarshal(stored, &result); err != nil {
+		if err = decodeValue("result", stored, &result); err != nil {
 			err = fmt.Errorf("cannot decode the stored result of step %q: %w", name, err)
 		}
 		return result, err
@@ -207,7 +228,8 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 	}
 	value, result, err := encodeStep(result)
 	if err != nil {
-		return result, job.failUnstorable(name, err)
+		return result, job.failUnstorable(name,
+			fmt.Errorf("%w. To save no result, return nil as an any", err))
 	}
 	return result, job.saveStep(tx, name, value)
 }
@@ -229,7 +251,7 @@ func callStep[T any](
 
 func (j *Job) saveStep(tx *jobTransaction, name string, value []byte) error {
 	_, err := j.execute(tx, &operation{action: actionStep, text: name, value: value},
-		"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
+		"SELECT jobq._step($1, $2, $3, $4::text::jsonb, false), NULL", name, string(value))
 	if err == nil {
 		j.onSaved(tx, name)
 	} else if isPermanent(err) {
@@ -254,8 +276,8 @@ func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 			err = panicError(p)
 		}
 	}()
-	if value, err = marshalResult(result); err == nil {
-		err = json.Unmarshal(asStored(value), &decoded)
+	if value, err = encodeAs("result", result, reflect.TypeFor[T]()); err == nil {
+		err = decodeValue("result", asStored(value), &decoded)
 	}
 	return value, decoded, err
 }
@@ -295,8 +317,15 @@ func (j *Job) storedStep(step string) (result json.RawMessage, ok bool) {
 // Suspend first waits for any steps that are running in other goroutines. So inside a step, pass it
 // the step's context, or it would wait for that step as well.
 //
+// After [Job.SaveCheckpoint], waiting again under a name that this run has already used marks the
+// job dead, because a replay would receive the earlier signals again. In such a loop, use
+// [Job.SuspendAny] and put the cursor in the wait's name.
+//
+// The timeout can be [Forever] or [NoWait]. A negative timeout has already expired, and 0 is an
+// error, because it could mean either.
+//
 // It returns true after decoding the signal's payload into value, which is a pointer or nil, and
-// false on timeout. A timeout of 0 waits indefinitely.
+// false on timeout. It returns an error if the payload does not fit value.
 func (j *Job) Suspend(
 	ctx context.Context, name string, timeout time.Duration, value any,
 ) (bool, error) {
@@ -317,9 +346,12 @@ func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeo
 		Payload json.RawMessage
 	}
 	if err = json.Unmarshal(resp.value, &first); err == nil && value != nil {
-		err = json.Unmarshal(first.Payload, value)
+		err = decodeValue("payload", first.Payload, value)
 	}
-	return first.Name, err
+	if err != nil {
+		return "", fmt.Errorf("jobq: cannot decode signal %q: %w", first.Name, err)
+	}
+	return first.Name, nil
 }
 
 // suspendSQL is a FROM item that suspends job j with token t. names is a JSON array of signal
@@ -335,6 +367,9 @@ func (j *Job) suspend(
 	}
 	used, wait := j.usedNames(), ""
 	find := func() (bool, error) {
+		if err := j.checkWaitName(used, name, names); err != nil {
+			return false, err
+		}
 		if wait = used.nextWaitName(name); !j.hasFinishedWaits {
 			return false, nil
 		}
@@ -345,7 +380,7 @@ func (j *Job) suspend(
 		earlier, found := finished.Waits[wait]
 		if found {
 			resp = operationResponse{status: earlier.Status, value: earlier.Payload}
-			used.waits[wait] = true
+			used.recordWait(name, wait)
 		}
 		return found, nil
 	}
@@ -353,7 +388,7 @@ func (j *Job) suspend(
 		if resp, err = j.sendSuspend(wait, names, timeout); err != nil {
 			return err
 		}
-		used.waits[wait] = true
+		used.recordWait(name, wait)
 		return j.checkSuspended(resp.status)
 	})
 	return resp, err
@@ -362,14 +397,15 @@ func (j *Job) suspend(
 func (j *Job) sendSuspend(
 	wait string, names []string, timeout time.Duration,
 ) (operationResponse, error) {
+	delay, err := formatTimeout(timeout)
+	if err != nil {
+		return operationResponse{}, err
+	}
 	if j.runner == nil {
-		return j.takeSignal(names)
+		return j.takeSignal(names, timeout < 0)
 	}
 	anyOf, _ := json.Marshal(append([]string{}, names...))
-	request := &operation{action: actionSuspend, text: wait, value: anyOf}
-	if timeout != 0 {
-		request.delay = formatInterval(timeout)
-	}
+	request := &operation{action: actionSuspend, text: wait, value: anyOf, delay: delay}
 	return j.execute(j.tx.Load(), request, `SELECT status, payload::text
 		FROM (VALUES ($1::bigint, $2::bigint, $3::text, nullif($4::text, ''), $5::text))
 			x(j, t, name, d, names), `+suspendSQL, wait, request.delay, string(anyOf))

@@ -100,7 +100,8 @@ func (j *Job) checkSuspended(status string) error {
 }
 
 // execute runs query in tx. If tx is nil, it sends request through the results loop instead, and
-// waits for the response. An abort interrupts it, unless it is saving a step or a checkpoint.
+// waits for the response. An abort interrupts it, unless it is saving a step or a checkpoint. If
+// the response reports a cancellation, execute aborts the run, but does not return an error.
 func (j *Job) execute(tx *jobTransaction, request *operation, query string,
 	args ...any) (resp operationResponse, err error) {
 	if j.runner == nil {
@@ -124,12 +125,14 @@ func (j *Job) execute(tx *jobTransaction, request *operation, query string,
 	} else if err == nil {
 		resp, err = j.executeIn(ctx, tx, withProgress, query, args...)
 	}
-	if err == nil {
+	if err == nil && resp.status != statusCancel {
 		return resp, nil
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	switch {
+	case err == nil:
+		j.abort(AbortCancelled)
 	case request.action == actionStep && j.isOver() && j.outcome == RunCompleted && tx == nil:
 		return resp, nil // the step has outlived its job, so no replay will need its result
 	case sqlState(err) == "JQ001":

@@ -77,6 +77,7 @@ func ListJobsPage(
 		for _, row := range rows {
 			cursor = row.Next
 			if row.ID != 0 {
+				row.splitResult()
 				jobs = append(jobs, &row.JobInfo)
 			}
 		}
@@ -97,7 +98,7 @@ func (f JobFilter) buildCall() (*sqlCall, error) {
 		}
 	}
 	if f.Has != nil {
-		has, err := marshalStorable("Has", f.Has)
+		has, err := encodeValue("Has", f.Has)
 		if err != nil {
 			return nil, fmt.Errorf("jobq: the filter is not JSON-serializable: %w", err)
 		}

@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 // Logger receives the worker's log messages. A [*log/slog.Logger] implements it, and args are
 // alternating keys and values. Messages about a job have the fields job_id, job_name, queue and
-// attempt, plus err if the handler failed.
+// attempt, plus err if the handler failed. Control characters in a message are escaped.
 type Logger interface {
 	Info(message string, args ...any)
 	Warn(message string, args ...any)
@@ -19,6 +22,37 @@ type Logger interface {
 
 // Log sets the worker's logger. The default is slog.Default().
 func Log(logger Logger) WorkerOption { return func(s *workerConfig) { s.log = logger } }
+
+// escapingLogger keeps a job's name or error from forging log lines. slog's default handler quotes
+// the fields, but writes the message as it is.
+type escapingLogger struct{ next Logger }
+
+func (l escapingLogger) Info(text string, args ...any)  { l.next.Info(escapeLine(text), args...) }
+func (l escapingLogger) Warn(text string, args ...any)  { l.next.Warn(escapeLine(text), args...) }
+func (l escapingLogger) Error(text string, args ...any) { l.next.Error(escapeLine(text), args...) }
+
+func escapeLine(text string) string {
+	return escapeRunes(text,
+		func(c rune) bool { return unicode.In(c, unicode.Cc, unicode.Zl, unicode.Zp) })
+}
+
+// escapeRunes writes invalid UTF-8 and the matching characters as in a Go string literal.
+func escapeRunes(text string, matches func(rune) bool) string {
+	if utf8.ValidString(text) && !strings.ContainsFunc(text, matches) {
+		return text
+	}
+	var escaped strings.Builder
+	for text != "" {
+		c, size := utf8.DecodeRuneInString(text)
+		if matches(c) || c == utf8.RuneError && size == 1 {
+			escaped.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
+		} else {
+			escaped.WriteString(text[:size])
+		}
+		text = text[size:]
+	}
+	return escaped.String()
+}
 
 const maxLoggedQueues = 10
 

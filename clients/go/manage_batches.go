@@ -37,8 +37,11 @@ type BatchMember struct {
 	Name string
 	// The member's state.
 	State MemberState
-	// The handler's return value, if the job has completed.
+	// The handler's return value, if the job has completed. If it was dropped, Result is nil, so
+	// json.Unmarshal fails.
 	Result json.RawMessage
+	// A *ResultDroppedError if the job has completed but its result could not be stored, or nil.
+	ResultDropped error `json:"result_dropped,omitempty"`
 	// The error message, if the job is dead.
 	Error string
 	// When the job finished, if it has.
@@ -65,6 +68,9 @@ func ListBatchMembers(ctx context.Context, db DB, id int64) iter.Seq2[*BatchMemb
 	return paginate(func(after string) (page []*BatchMember, next string, err error) {
 		err = db.QueryRow(ctx, query, id, cmp.Or(after, "0"), memberPageSize).
 			Scan(jsonScanner{&page})
+		for _, member := range page {
+			member.Result, member.ResultDropped = splitResult(member.ID, member.Result)
+		}
 		if len(page) == memberPageSize {
 			next = fmt.Sprint(page[len(page)-1].ID)
 		}

@@ -31,8 +31,11 @@ type JobInfo struct {
 	Headers json.RawMessage
 	// The latest progress value that the handler reported.
 	Progress json.RawMessage
-	// The handler's return value, if the job has completed.
+	// The handler's return value, if the job has completed. If it was dropped, Result is nil, so
+	// json.Unmarshal fails.
 	Result json.RawMessage
+	// A *ResultDroppedError if the job has completed but its result could not be stored, or nil.
+	ResultDropped error `json:"result_dropped,omitempty"`
 	// The job's priority. Lower numbers start first.
 	Priority int
 	// The number of attempts so far, including a running one.
@@ -80,6 +83,8 @@ func (j *JobInfo) Ended() bool {
 		j.State == StateCancelled || j.State == StateExpired
 }
 
+func (j *JobInfo) splitResult() { j.Result, j.ResultDropped = splitResult(j.ID, j.Result) }
+
 // jobRowsSQL takes a call to a SQL function that returns jobs, and builds a FROM item from it. The
 // item is aliased j and has JobInfo's columns.
 func jobRowsSQL(call string) string {
@@ -113,6 +118,7 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	if err != nil {
 		return nil, withHint(err)
 	}
+	job.splitResult()
 	return job, nil
 }
 
@@ -130,9 +136,11 @@ func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err
 
 // Cancel cancels a waiting job, or asks a running job to stop.
 //
-// A running handler is notified at the next heartbeat, within 10 seconds by default, and may still
-// complete. Child jobs and batch members are cancelled too. It requires the manage privilege, or
-// enqueue if your role enqueued the job.
+// A running handler is notified when it saves a step or checkpoint, or at the next heartbeat, within
+// 10 seconds by default. It may still complete. Child jobs and batch members are cancelled too.
+//
+// It requires the manage privilege, or enqueue if your role enqueued the job. If your role has only
+// other privileges on the job's queue, the call fails with SQLSTATE 42501.
 //
 // The status tells you whether the job was waiting, running or already finished.
 func Cancel(ctx context.Context, db DB, id int64) (status CancelStatus, err error) {

@@ -85,7 +85,7 @@ type QueueSettings struct {
 	// to true.
 	KeepPayload bool `json:"keep_payload"`
 	// How long the queue keeps dead jobs before deleting them. A job that blocks a FIFO group is
-	// not deleted. Defaults to 30 days.
+	// not deleted. Defaults to Forever.
 	KeepDead time.Duration `json:"keep_dead"`
 	// The queue that receives a new job whenever a job fails permanently. It must exist, and needs
 	// its own handler. Defaults to none.
@@ -120,7 +120,8 @@ type QueueInfo struct {
 
 var queueAsJSON = rowAsJSON("oldest_ready_age", "lease", "timeout", "backoff_base", "backoff_cap",
 	"rate_interval", "group_rate_interval", "group_lease", "keep_completed", "keep_dead",
-	"alert_dead_interval")
+	"alert_dead_interval") + fmt.Sprintf(
+	` || CASE WHEN keep_dead IS NULL THEN jsonb '{"keep_dead": %d}' ELSE '{}' END`, Forever)
 
 // GetQueue fetches a queue's state, job counts and settings. It returns the queue, or nil if it
 // does not exist yet. It returns an error if your role can neither see the queue nor create it
@@ -180,6 +181,7 @@ func CreateQueue(
 	if err != nil {
 		return false, err
 	}
+	a.translateForever()
 	a.add("queue", "text", name)
 	call, values := a.toSQL()
 	err = db.QueryRow(ctx, "SELECT "+call, values...).Scan(&created)
@@ -216,8 +218,8 @@ func DropQueue(ctx context.Context, db DB, name string, force bool) (existed boo
 // and delayed. An empty list matches no jobs.
 func States(states ...JobState) PurgeOption { return setArg("states", "text[]", textArray(states)) }
 
-// Limit sets the maximum number of jobs to purge or retry, and must be at least 1. [PurgeQueue]
-// defaults to no limit. For [RetryDeadJobs], the default and maximum is 1,000,000.
+// Limit sets the maximum number of jobs to purge or retry, which must be at least 1, and for
+// [RetryDeadJobs] at most 1,000,000. The default is no limit.
 func Limit(jobs int) LimitOption { return setArg("max_jobs", "int", fmt.Sprint(jobs)) }
 
 // JobIDs restricts [RetryDeadJobs] to these jobs. An empty list matches none.
@@ -257,14 +259,14 @@ func PurgeQueue(ctx context.Context, db DB, queue string, options ...PurgeOption
 func RetryDeadJobs(
 	ctx context.Context, db DB, queue string, options ...RetryDeadOption,
 ) (int64, error) {
-	return runBulkChange(ctx, db, "redrive", queue, Limit(1_000_000).apply, combineOptions(options))
+	return runBulkChange(ctx, db, "redrive", queue, combineOptions(options))
 }
 
 // runBulkChange calls a SQL function that modifies a queue's jobs, and returns the number affected.
 func runBulkChange(
-	ctx context.Context, db DB, function, queue string, options ...optionFunc,
+	ctx context.Context, db DB, function, queue string, options optionFunc,
 ) (count int64, err error) {
-	a, err := newCallWithOptions(function, 0, options...)
+	a, err := newCallWithOptions(function, 0, options)
 	if err != nil {
 		return 0, err
 	}

@@ -89,5 +89,8 @@ func ListSchedules(ctx context.Context, db DB, queue string) iter.Seq2[*Schedule
 // schedule with this name existed and was visible to your role.
 func Unschedule(ctx context.Context, db DB, name string) (removed bool, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.unschedule($1)", name).Scan(&removed)
+	if err == nil {
+		forgetSchedule(name)
+	}
 	return removed, withHint(err)
 }

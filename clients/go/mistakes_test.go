@@ -67,7 +67,7 @@ func TestConcurrentSuspendIsRejected(t *testing.T) {
 		ends := make(chan error)
 		for _, signal := range []string{"a", "b"} {
 			go func() {
-				_, err := job.Suspend(ctx, signal, 0, nil)
+				_, err := job.Suspend(ctx, signal, jobq.Forever, nil)
 				ends <- err
 			}()
 		}
@@ -87,7 +87,7 @@ func TestSuspendInsideStepRequiresStepContext(t *testing.T) {
 	w := worker(t, jobq.Queues{name: 1})
 	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
 		return jobq.Step(ctx, job, "round", func(context.Context) (bool, error) {
-			_, err := job.Suspend(ctx, "vote", 0, nil)
+			_, err := job.Suspend(ctx, "vote", jobq.Forever, nil)
 			return strings.Contains(fmt.Sprint(err), "use the context"), nil
 		})
 	})
@@ -128,7 +128,7 @@ func TestTransactionRetryReusesStepAndWaitNames(t *testing.T) {
 		func(ctx context.Context, _ int, job *jobq.Job, _ pgx.Tx) (any, error) {
 			_, err := jobq.Step(ctx, job, "round", func(ctx context.Context) (bool, error) {
 				end := make(chan error) // ctx identifies the step, even in another goroutine
-				go func() { _, err := job.Suspend(ctx, "vote", 0, nil); end <- err }()
+				go func() { _, err := job.Suspend(ctx, "vote", jobq.Forever, nil); end <- err }()
 				return true, <-end
 			})
 			if tries++; tries == 1 {
@@ -198,14 +198,12 @@ func TestInvalidBackoffResultFallsBackToQueueBackoff(t *testing.T) {
 
 func TestConcurrentUnnamedSchedulesDoNotReplaceEachOther(t *testing.T) {
 	queues(t, "tenant_a", "tenant_b")
-	schedule := func(db jobq.DB, queue string) error {
-		return jobq.Define[int]("digest", queue).Schedule(ctx, db, "0 0 29 2 *", 0)
-	}
 	tx := must(pool.Begin(ctx))
 	defer tx.Rollback(ctx)
-	check(schedule(tx, "tenant_a"))
+	// SQL stands in for another process, because this one would reject the second call at once.
+	must(tx.Exec(ctx, "SELECT jobq.schedule('digest', '0 0 29 2 *', 'tenant_a')"))
 	second := make(chan error)
-	go func() { second <- schedule(pool, "tenant_b") }()
+	go func() { second <- jobq.Define[int]("digest", "tenant_b").Schedule(ctx, pool, "0 0 29 2 *", 0) }()
 	untilValue(t, "1", `SELECT count(*) FROM pg_stat_activity
 		WHERE datname = current_database() AND wait_event_type = 'Lock' AND query ~ 'cron =>'`)
 	check(tx.Commit(ctx))
@@ -247,7 +245,7 @@ func TestPayloadAndResultErrorsSuggestAFix(t *testing.T) {
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return t.Name, nil })
 	_, _ = jobq.Define[any]("call", name).EnqueueMany(ctx, pool, []any{"one", 1})
 	defer start(t, w)()
-	for _, advice := range []string{"Change the type", "Return only values"} {
+	for _, advice := range []string{"Change the type", "To store no result"} {
 		until(t, advice, func() bool { return log.has(advice) })
 	}
 }

@@ -174,10 +174,10 @@ var actionStatements = [...]struct {
 			WITH ORDINALITY r(j, status, n)
 		WHERE status <> 'ok'`,
 		[]columnEncoder{delayColumn}},
-	actionStep: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL
+	actionStep: {`SELECT n, jobq._step(j, t, name, v::jsonb, false), NULL
 		FROM ` + unnestSQL("name", "v"),
 		[]columnEncoder{textColumn, valueColumn}},
-	actionCheckpoint: {`SELECT n, jobq.step(j, t, name, v::jsonb, 'replace')::text, NULL
+	actionCheckpoint: {`SELECT n, jobq._step(j, t, name, v::jsonb, true), NULL
 		FROM ` + unnestSQL("name", "v"),
 		[]columnEncoder{textColumn, valueColumn}},
 	actionSpawn: {`SELECT n, ` + spawnSQL + `, NULL

@@ -116,7 +116,7 @@ func ScheduleName(name string) ScheduleOption { return setArg("name", "text", na
 // Timezone sets the time zone of the cron expression, such as "Europe/Berlin". The default is UTC.
 func Timezone(name string) ScheduleOption { return setArg("timezone", "text", name) }
 
-// Missed sets what a schedule does about runs missed during downtime. The default is [MissedSkip].
+// Missed sets what a schedule does about runs missed during downtime. The default is [MissedLast].
 func Missed(policy MissedPolicy) ScheduleOption { return setArg("missed", "text", string(policy)) }
 
 // Overlap sets what a schedule does while its previous job is unfinished. The default is

@@ -55,15 +55,27 @@ func LastCheckpoint[T any](target *T) PerformOption {
 // retries, so every error in a step becomes a [*StepFailed]. To test retries, use [Worker.RunAll].
 //
 // Middleware is skipped, and the handler receives ctx itself. [Job.Suspend] returns [ErrSuspended]
-// unless [Signals] has an entry for it. Once ctx is cancelled, no further step starts.
+// unless [Signals] has an entry for it. Once ctx is cancelled, no further step starts. If a worker
+// would drop the result because it cannot be encoded, Perform returns [ErrResultDropped].
 func Perform[T any](
 	ctx context.Context, w *Worker, definition Definition[T], payload T, options ...PerformOption,
 ) (json.RawMessage, error) {
+	result, err := performRaw(ctx, w, definition, payload, options...)
+	if err != nil {
+		return result, err
+	}
+	return splitResult(0, result)
+}
+
+// performRaw is like Perform, but returns the result that a worker would store.
+func performRaw[T any](
+	ctx context.Context, w *Worker, definition Definition[T], payload T, options ...PerformOption,
+) ([]byte, error) {
 	value, err := encodePayload(payload)
 	if err != nil {
 		return nil, err
 	}
-	if w.runner.handlers.byName[definition.name] == nil {
+	if !w.runner.handlers.has(definition.queue, definition.name) {
 		return nil, noHandlerError(definition.name)
 	}
 	var p performConfig
@@ -102,16 +114,19 @@ func noHandlerError(name string) error {
 }
 
 // takeSignal implements SuspendAny under Perform. It consumes the first unread signal that matches
-// one of the names. If there is none, it simulates a timeout if any name maps to nil, and otherwise
-// a suspension.
-func (j *Job) takeSignal(names []string) (operationResponse, error) {
+// one of the names. If there is none, it simulates a timeout if the wait is already due or any name
+// maps to nil, and otherwise a suspension.
+func (j *Job) takeSignal(names []string, isDue bool) (operationResponse, error) {
 	status, read := statusSuspended, j.usedNames().waits
+	if isDue {
+		status = statusTimeout
+	}
 	for i, signals := range j.signals {
 		for _, name := range names {
 			payload, known := signals[name]
 			if key := fmt.Sprint(i, "\x00", name); payload != nil && !read[key] {
 				read[key] = true
-				text, err := json.Marshal(map[string]any{"name": name, "payload": payload})
+				text, err := encodeValue("", map[string]any{"name": name, "payload": payload})
 				return operationResponse{value: asStored(text)}, err
 			}
 			if payload == nil && known {

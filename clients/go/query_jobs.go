@@ -94,6 +94,9 @@ func QueryJobs(ctx context.Context, db DB, query JobQuery) (page JobQueryResult,
 		textArray(query.Queues), textArray(states), attempted,
 		strconv.Itoa(query.Offset), strconv.Itoa(limit),
 	).Scan(&page.Total, jsonScanner{&page.Jobs})
+	for _, job := range page.Jobs {
+		job.splitResult()
+	}
 	return page, withHint(err)
 }
 

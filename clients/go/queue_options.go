@@ -48,13 +48,13 @@ func RateInterval(d time.Duration) QueueOption {
 func RateBurst(n int) QueueOption { return setArg("rate_burst", "int", fmt.Sprint(n)) }
 
 // KeepCompleted sets how long the queue keeps completed, cancelled and expired jobs. Zero keeps
-// none, and 100 years keeps them forever. The default is 1 day.
+// none, and [Forever] keeps them indefinitely. The default is 1 day.
 func KeepCompleted(d time.Duration) QueueOption {
 	return setArg("keep_completed", "interval", formatInterval(d))
 }
 
 // KeepDead sets how long the queue keeps dead jobs before deleting them. A job that blocks a FIFO
-// group is not deleted. The default is 30 days.
+// group is not deleted. The default is [Forever].
 func KeepDead(d time.Duration) QueueOption {
 	return setArg("keep_dead", "interval", formatInterval(d))
 }

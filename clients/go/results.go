@@ -235,7 +235,7 @@ func (r *resultWriter) recoverBatch(ops []*operation, err error, lockTimeout tim
 	case o.action == actionUpdate:
 		r.recoverUpdate(o, err)
 	case o.action == actionComplete && o.value != nil:
-		o.dropResult(r.log, describeError(err))
+		o.replaceResult(r.log, rejectedByServer(err))
 		r.sendBatch(ops, lockTimeout)
 	case strings.HasPrefix(sqlState(err), "22") && o.repair(err):
 		r.sendBatch(ops, lockTimeout)
@@ -293,7 +293,7 @@ func (r *resultWriter) handleResponses(
 	for i, o := range ops {
 		switch resp := responses[i]; {
 		case resp.status == statusResultTooLarge:
-			if o.dropResult(r.log, tooLarge(o.value)); o.action == actionComplete {
+			if o.replaceResult(r.log, tooLarge(o.value)); o.action == actionComplete {
 				toResend = append(toResend, o)
 			} else {
 				r.add(o)

@@ -209,8 +209,8 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 		return nil
 	}
 	if outcome == RunCompleted {
-		// The server may yet reject a child job's result, which would fail the job.
-		mayContinue := !job.draining && (!job.isChild || result == nil)
+		// The server may yet refuse a result in a way that fails the job.
+		mayContinue := !job.draining && !job.mayDieOfResult(result)
 		// In a chunk, the next job has already run, so its outcome must be recorded regardless.
 		if mayContinue && r.canKeepSlot(job.slots) && next.canContinueGroup() || next.started {
 			return next

@@ -17,7 +17,10 @@ var schedulableOptions = map[string]bool{
 // It is safe to call on every application start, because it replaces the schedule with the same
 // name. The name defaults to the job name: see [ScheduleName]. The expression has five fields, as
 // in "30 2 * * mon-fri", or a form such as "@hourly" or "every 30 seconds". Scheduled jobs have no
-// delay or unique key. Runs missed during downtime are skipped unless you set [Missed].
+// delay or unique key. After downtime, the latest missed run is made up: see [Missed].
+//
+// To schedule a job more than once, give each schedule a name. Without ScheduleName, the call fails
+// if this process has already scheduled the job with a different expression, payload or options.
 //
 // Schedule names are global. Without ScheduleName, the call fails if the schedule exists in another
 // queue. Pass distinct names to schedule a job in several queues, or the existing name to move it.
@@ -34,7 +37,30 @@ func (d Definition[T]) Schedule(
 		}
 	}
 	options = append([]ScheduleOption{setArg("cron", "text", cron)}, options...)
-	return d.sendJobs(ctx, db, nil, "schedule", []T{payload}, combineOptions(options))
+	undo, err := d.declareIfUnnamed(payload, combineOptions(options))
+	if err != nil {
+		return err
+	}
+	if err = d.sendJobs(ctx, db, nil, "schedule", []T{payload}, combineOptions(options)); err != nil {
+		undo()
+	}
+	return err
+}
+
+// declareIfUnnamed calls declareSchedule, unless the options include a name.
+func (d Definition[T]) declareIfUnnamed(payload T, options optionFunc) (undo func(), err error) {
+	a, err := d.buildCall("schedule", []T{payload}, options)
+	if err != nil {
+		return nil, err
+	}
+	if _, hasName := a.args["name"]; hasName {
+		return func() {}, nil
+	}
+	text, err := encodePayload(payload)
+	if err != nil {
+		return nil, err
+	}
+	return declareSchedule(d.name, a.scheduleContents(d.queue, text))
 }
 
 // schedule calls jobq.schedule. A schedule without an explicit name gets the job's name, and must

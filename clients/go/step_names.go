@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // The server allows 256 bytes, of which the prefixes of a failed child call take 26.
@@ -24,10 +25,13 @@ type usedNames struct {
 	storedSteps map[string]json.RawMessage // step results from earlier runs
 	parseOnce   sync.Once                  // initializes storedSteps
 
+	checkpoints atomic.Int64 // how many this run has saved
+
 	// Only the job's open wait uses these fields.
-	waits         map[string]bool // names that have already returned a result in this run
-	waitCounts    map[string]int  // how often each name has been repeated
-	finishedWaits *finishedWaits  // nil until it is needed
+	checkpointsAt map[string]int64 // the value of checkpoints when each name last returned
+	waits         map[string]bool  // names that have already returned a result in this run
+	waitCounts    map[string]int   // how often each name has been repeated
+	finishedWaits *finishedWaits   // nil until it is needed
 }
 
 var errOuterContext = errors.New("jobq: a call inside a step used a context from outside the " +
@@ -83,6 +87,7 @@ func inspectStack() (stepDepth int, onHandlerGoroutine bool) {
 func (n *usedNames) nextWaitName(name string) string {
 	if n.waits == nil {
 		n.waits, n.waitCounts = map[string]bool{}, map[string]int{}
+		n.checkpointsAt = map[string]int64{}
 	}
 	for ; ; n.waitCounts[name]++ {
 		wait := name
@@ -93,6 +98,23 @@ func (n *usedNames) nextWaitName(name string) string {
 			return wait
 		}
 	}
+}
+
+// recordWait records that a wait has returned. wait is its result from nextWaitName.
+func (n *usedNames) recordWait(name, wait string) {
+	n.waits[wait], n.checkpointsAt[name] = true, n.checkpoints.Load()
+}
+
+// checkWaitName rejects a name that was used before a checkpoint. A replay would resume from that
+// checkpoint but number its waits from the start, and so receive the first signals again.
+func (j *Job) checkWaitName(used *usedNames, name string, signals []string) error {
+	if before, isUsed := used.checkpointsAt[name]; !isUsed || before == used.checkpoints.Load() {
+		return nil
+	}
+	return j.failFatally(fmt.Errorf("jobq: wait name %q is used again after a checkpoint, so a "+
+		"replay would receive the earlier signals again: put the cursor in the name, as in "+
+		"job.SuspendAny(ctx, fmt.Sprint(%q, cursor), %#v, timeout, &value)",
+		name, name[strings.LastIndexByte(name, '/')+1:]+" ", signals))
 }
 
 // useName takes a qualified name for a step or child call. It is a fatal mistake to use a name

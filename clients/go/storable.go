@@ -1,5 +1,8 @@
 package jobq
 
+// This file finds text that PostgreSQL cannot store. Leaving that to the server would abort the
+// application's transaction without identifying the field.
+
 import (
 	"bytes"
 	"encoding/json"
@@ -9,78 +12,98 @@ import (
 	"unicode/utf8"
 )
 
-// escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its group matches what
-// jsonb cannot store unchanged: NUL, a lone surrogate, or encoding/json's stand-in for invalid
-// UTF-8.
+const (
+	reasonNUL  = "contains a NUL character, which PostgreSQL cannot store"
+	reasonUTF8 = "is not valid UTF-8: truncate strings only at character boundaries, or use []byte"
+)
+
+// escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its groups match NUL, a
+// lone surrogate, and encoding/json's stand-in for invalid UTF-8.
 var escapePattern = regexp.MustCompile(
-	`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..|\\ufffd)|\\.`)
+	`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000)|(\\ud[89a-f]..)|(\\ufffd)|\\.`)
 
 // nulOrSurrogateEscape is a cheap precheck that lets most values skip the escapePattern scan.
 var nulOrSurrogateEscape = regexp.MustCompile(`\\u(0000|[dDfF])`)
 
-// marshalStorable is like json.Marshal, but rejects strings that PostgreSQL cannot store. Leaving
-// this to the server would abort the application's transaction without identifying the field. root
-// is the prefix for the field path in the error message.
-func marshalStorable(root string, value any) ([]byte, error) {
-	text, err := json.Marshal(value)
-	if err != nil || unstorableReason(text) == "" {
-		return text, err
+// unstorableReason explains why PostgreSQL cannot store a string, or returns "" if it can.
+func unstorableReason(text string) string {
+	switch {
+	case !utf8.ValidString(text):
+		return reasonUTF8
+	case strings.IndexByte(text, 0) >= 0:
+		return reasonNUL
 	}
-	path, reason := findUnstorable(root, text)
-	return nil, fmt.Errorf("%s %s", strings.TrimPrefix(path, "."), reason)
+	return ""
 }
 
-// marshalResult is like marshalStorable, but lets encoding/json repair invalid UTF-8, because the
-// work that produced a result cannot be undone.
-func marshalResult(value any) ([]byte, error) {
-	text, err := json.Marshal(value)
-	if err != nil || !bytes.Contains(text, []byte(`\u`)) && utf8.Valid(text) {
-		return text, err
-	}
-	repaired := bytes.ReplaceAll(text, []byte(`\ufffd`), []byte("?"))
-	if reason := unstorableReason(repaired); reason != "" {
-		return nil, fmt.Errorf("it %s", reason)
-	}
-	return text, nil
-}
-
-// unstorableReason explains why PostgreSQL cannot store a JSON value, or returns "" if it can.
-func unstorableReason(text []byte) string {
-	const invalid = "is not valid UTF-8: truncate strings only at character boundaries, or use " +
-		"[]byte"
+// unstorableJSONReason is like unstorableReason, but for JSON. mayBeRepaired means that
+// encoding/json may already have replaced invalid UTF-8 in it.
+func unstorableJSONReason(text []byte, mayBeRepaired bool) string {
 	if !utf8.Valid(text) {
-		return invalid
+		return reasonUTF8
 	}
 	if !nulOrSurrogateEscape.Match(text) {
 		return ""
 	}
 	for _, match := range escapePattern.FindAllSubmatch(text, -1) {
-		if bytes.Equal(match[1], []byte(`\u0000`)) {
-			return "contains a NUL character, which PostgreSQL cannot store"
-		} else if match[1] != nil {
-			return invalid
+		if match[1] != nil {
+			return reasonNUL
+		} else if match[2] != nil || match[3] != nil && mayBeRepaired {
+			return reasonUTF8
 		}
 	}
 	return ""
 }
 
-// findUnstorable returns the path of an unstorable value within text, and the reason.
-func findUnstorable(path string, text []byte) (string, string) {
+// findUnstorable locates the cause of an unstorableJSONReason, or returns nil if there is none.
+func findUnstorable(text []byte, mayBeRepaired bool) *valueProblem {
+	isUnstorable := func(part []byte) bool { return unstorableJSONReason(part, mayBeRepaired) != "" }
+	if !isUnstorable(text) {
+		return nil
+	}
+	path, part := findInJSON(text, isUnstorable)
+	reason := unstorableJSONReason(part, mayBeRepaired)
+	if part[0] == '{' {
+		reason = "has a key that " + reason
+	}
+	return &valueProblem{path, reason}
+}
+
+// findInJSON descends into arrays and objects for as long as an element matches. It returns the
+// innermost match and its path.
+func findInJSON(text []byte, matches func([]byte) bool) (path string, part []byte) {
 	var elements []json.RawMessage
 	var members map[string]json.RawMessage
 	if json.Unmarshal(text, &elements) == nil {
 		for i, element := range elements {
-			if unstorableReason(element) != "" {
-				return findUnstorable(fmt.Sprintf("%s[%d]", path, i), element)
+			if matches(element) {
+				path, part = findInJSON(element, matches)
+				return fmt.Sprintf("[%d]%s", i, path), part
 			}
 		}
 	} else if json.Unmarshal(text, &members) == nil {
 		for key, member := range members {
-			if unstorableReason(member) != "" {
-				return findUnstorable(path+"."+key, member)
+			if matches(member) {
+				path, part = findInJSON(member, matches)
+				return "." + key + path, part
 			}
 		}
-		return path, "has a key that " + unstorableReason(text)
 	}
-	return path, unstorableReason(text)
+	return "", text
+}
+
+// escapeUnstorable writes NUL and invalid UTF-8 as in a Go string literal, such as \xff.
+func escapeUnstorable(text string) string {
+	return escapeRunes(text, func(c rune) bool { return c == 0 })
+}
+
+// escapeUnstorableJSON is like escapeUnstorable, but for the strings in JSON.
+func escapeUnstorableJSON(text []byte) []byte {
+	return escapePattern.ReplaceAllFunc(bytes.ToValidUTF8(text, []byte("\uFFFD")),
+		func(escape []byte) []byte {
+			if unstorableJSONReason(escape, false) != "" {
+				return append([]byte(`\`), escape...)
+			}
+			return escape
+		})
 }

@@ -76,8 +76,10 @@ type Event struct {
 	// For a "lost" event, an upper bound on the number of missed events, if known. For a
 	// "dead_alert" event, the number of dead jobs.
 	Count int64
-	// The job's result, for a "completed" event.
+	// The job's result, for a "completed" event. If it was dropped, Result is nil.
 	Result json.RawMessage
+	// A *ResultDroppedError if the job has completed but its result could not be stored, or nil.
+	ResultDropped error `json:"result_dropped,omitempty"`
 }
 
 // Subscription is a stream of queue events from [Subscribe].
@@ -204,6 +206,9 @@ func (s *Subscription) read(ctx context.Context) error {
 		fmt.Sprint(s.position), s.queue, fmt.Sprint(pageSize))
 	if err != nil {
 		return err
+	}
+	for i, event := range events {
+		events[i].Result, events[i].ResultDropped = splitResult(event.JobID, event.Result)
 	}
 	if s.unread = events; len(events) > 0 {
 		s.position = events[len(events)-1].Position

@@ -44,12 +44,12 @@ func TestHandleTxWritesOnce(t *testing.T) {
 			_, _ = tx.Exec(ctx, "COMMIT")
 			err = errors.New("too late")
 		case what == "ignore ErrSuspended":
-			_, _ = job.Suspend(ctx, "never", 0, nil)
+			_, _ = job.Suspend(ctx, "never", jobq.Forever, nil)
 			if job.Attempt > 1 {
 				err = jobq.Discard("enough")
 			}
 		case what == "suspend and fail" && job.Attempt == 1:
-			_, err = job.Suspend(ctx, "never", 0, nil)
+			_, err = job.Suspend(ctx, "never", jobq.Forever, nil)
 			err = errors.Join(err, errors.New("undone"))
 		case what == "no JSON":
 			return func() {}, err

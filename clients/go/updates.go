@@ -3,7 +3,6 @@ package jobq
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"math"
 	"slices"
@@ -35,6 +34,7 @@ const storeUpdatesSQL = `CASE WHEN lines IS NOT NULL THEN jobq.log(j, t, lines::
 type updateBuffer struct {
 	lines          [][]byte
 	size           int  // total bytes in lines
+	dropped        int  // lines dropped since the job log last said so
 	dropLogged     bool // we have already warned about dropped lines
 	cost           string
 	seq            int  // number of lines already taken for sending
@@ -55,14 +55,14 @@ func (b *updateBuffer) confirm(o *operation) {
 
 // Log appends a JSON value to the job log, which you can stream with [Follow].
 //
-// An error is logged as text. The call returns immediately, and lines are sent in the background.
-// If more than 100,000 lines or 8 MB are waiting to be sent, the worker drops the oldest and logs
-// that. Log returns an error if the value cannot be encoded.
+// The call returns immediately, and lines are sent in the background. If more than 100,000 lines or
+// 8 MB are waiting to be sent, the worker drops the oldest, and the job log says how many.
+//
+// An error is logged as text, and a string's invalid bytes as escapes such as \xff. If JSON omits
+// part of a value, such as an unexported field, the worker logs a warning. Log returns an error if
+// the value cannot be encoded at all.
 func (j *Job) Log(value any) error {
-	if err, ok := value.(error); ok {
-		value = errorText(err)
-	}
-	text, err := json.Marshal(value)
+	text, err := j.encodeReport("log line", value)
 	if err == nil {
 		j.bufferUpdate(func() { j.addLine(text) })
 	}
@@ -77,6 +77,7 @@ func (j *Job) addLine(text []byte) {
 	for len(buf.lines) > maxBufferedLines || buf.size > maxBufferedBytes && len(buf.lines) > 1 {
 		buf.size -= len(buf.lines[0])
 		buf.lines[0], buf.lines = nil, buf.lines[1:]
+		buf.dropped++
 		if !buf.dropLogged {
 			buf.dropLogged = true
 			j.log(j.runner.log.Warn,
@@ -162,6 +163,11 @@ func (j *Job) takeUpdates(maxBytes int) *operation {
 	buf, count, size := j.updates, 0, 0
 	if buf == nil {
 		return nil
+	}
+	if buf.dropped > 0 { // add this at the end, because the server also drops the oldest lines
+		notice := fmt.Appendf(nil, `"jobq dropped %d earlier log lines, because the job logged `+
+			`faster than they could be stored"`, buf.dropped)
+		buf.lines, buf.size, buf.dropped = append(buf.lines, notice), buf.size+len(notice), 0
 	}
 	for ; count < len(buf.lines) && size < maxBytes; count++ {
 		size += len(buf.lines[count])

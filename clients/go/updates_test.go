@@ -49,7 +49,11 @@ func TestJobLogBufferIsBounded(t *testing.T) {
 		t.Errorf("got %d buffered lines and %d warnings, want 4 and 1",
 			len(job.updates.lines), log.count)
 	}
-	if job.takeUpdates(math.MaxInt); job.updates.size != 0 {
+	lines = job.takeUpdates(math.MaxInt).lines
+	if last := string(lines[len(lines)-1]); !strings.Contains(last, "dropped 100007 earlier log lines") {
+		t.Errorf("last line = %.100s, want the number of dropped lines", last)
+	}
+	if job.updates.size != 0 {
 		t.Errorf("buffer size after takeUpdates() = %d, want 0", job.updates.size)
 	}
 }

@@ -47,6 +47,7 @@ func newWorkerConfig(source configFunc, options []WorkerOption) *workerConfig {
 	for _, apply := range options {
 		apply(s)
 	}
+	s.log = escapingLogger{s.log}
 	if s.name == "" {
 		s.name = defaultWorkerName()
 	}

@@ -49,6 +49,8 @@ func TestHandlerOutcomesAreRecorded(t *testing.T) {
 		return nil, nil
 	})
 	start(t, w)
+	const hint = ". To store no result, return nil"
+	dropped := func(reason string) string { return `completed 1 {"jobq_dropped": "` + reason + `"}` }
 	for _, c := range []struct{ what, want string }{
 		{"return", `completed 1 {"attempt": 1}`},
 		{"", "completed 1"},
@@ -56,9 +58,9 @@ func TestHandlerOutcomesAreRecorded(t *testing.T) {
 		{"fail once", "completed 2 2 wrapped: not yet"},
 		{"discard", "dead 1 no such address"},
 		{"snooze", "delayed 0"},
-		{"poison", "completed 1"},
-		{"no JSON", "completed 1"},
-		{"large", "completed 1"},
+		{"poison", dropped("result contains a NUL character, which PostgreSQL cannot store" + hint)},
+		{"no JSON", dropped("result is a func(), which JSON cannot represent" + hint)},
+		{"large", dropped("it is too large (300002 bytes as JSON) for the queue's max_payload_bytes")},
 	} {
 		if _, err := kind.Enqueue(ctx, pool, c.what); err != nil {
 			t.Fatal(err)
@@ -124,7 +126,7 @@ func TestUnstorableResultDoesNotAffectOtherJobs(t *testing.T) {
 		t.Fatal(err)
 	}
 	start(t, w)
-	untilValue(t, "1000 900", "SELECT count(*) || ' ' || count(result) FROM jobq.jobs WHERE queue = $1 AND state = 'completed' AND coalesce(result, payload) = payload", name)
+	untilValue(t, "1000 900", "SELECT count(*) || ' ' || count(*) FILTER (WHERE result = payload) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
 }
 
 func TestFIFOGroupsPreserveOrder(t *testing.T) {
@@ -375,7 +377,7 @@ func TestProgressOnLockedJobDoesNotBlockOtherJobs(t *testing.T) {
 	quicks := 0
 	for _, how := range []string{"step", "statement"} {
 		job, _ := locks.Enqueue(ctx, pool, how)
-		untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' AND query LIKE '%jobq.step%'")
+		untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' AND query ~ 'jobq._?step'")
 		for i := 0; i < 5; i++ {
 			_, _ = quick.Enqueue(ctx, pool, i)
 			quicks++

@@ -177,8 +177,16 @@ func useClient(db jobq.DB, c command) (any, error) {
 	return object{
 		"id": fmt.Sprint(job.ID), "queue": job.Queue, "name": job.Name, "state": job.State, "ended": job.Ended(),
 		"attempt": job.Attempt, "result": job.Result, "last_error": job.LastError,
-		"error_kind": job.ErrorKind,
+		"error_kind": job.ErrorKind, "result_dropped": dropReason(job.ResultDropped),
 	}, nil
+}
+
+func dropReason(err error) any {
+	var dropped *jobq.ResultDroppedError
+	if errors.As(err, &dropped) {
+		return dropped.Reason
+	}
+	return nil
 }
 
 func runInTransaction(db jobq.DB, c command) (states []jobq.JobState, err error) {

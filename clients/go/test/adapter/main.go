@@ -3,6 +3,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -246,9 +247,9 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		var limit *string
 		must(json.Unmarshal(list[0], &text))
 		must(json.Unmarshal(list[1], &limit))
-		timeout := time.Duration(0)
+		timeout := jobq.Forever
 		if limit != nil {
-			timeout = interval(*limit)
+			timeout = cmp.Or(interval(*limit), jobq.NoWait)
 		}
 		var sent any
 		_, err := job.Suspend(ctx, text, timeout, &sent)
@@ -266,7 +267,7 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		must(json.Unmarshal(list[0], &text))
 		must(json.Unmarshal(list[1], &names))
 		must(json.Unmarshal(list[2], &limit))
-		first, err := job.SuspendAny(ctx, text, names, interval(limit), &sent)
+		first, err := job.SuspendAny(ctx, text, names, cmp.Or(interval(limit), jobq.NoWait), &sent)
 		if err == nil {
 			tell(object{"event": "signal", "job": fmt.Sprint(job.ID), "name": map[bool]any{true: first}[first != ""], "payload": sent})
 		}

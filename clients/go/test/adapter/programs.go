@@ -5,6 +5,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -115,7 +116,7 @@ func (p program) node(ctx context.Context, value raw, kind string, args []raw) (
 		return p.each(ctx, label, convert[[]string](args[1]), args[2])
 	case "wait":
 		signal, timeout := raw("null"), time.Duration(convert[int](args[1]))*time.Millisecond
-		_, err := p.job.Suspend(ctx, label, timeout, &signal)
+		_, err := p.job.Suspend(ctx, label, cmp.Or(timeout, jobq.Forever), &signal)
 		return signal, err
 	case "children":
 		return p.children(ctx, label, convert[[]raw](args[1]))

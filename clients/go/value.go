@@ -1,0 +1,151 @@
+package jobq
+
+// This file converts the application's values to and from JSON. Each conversion either keeps all of
+// the data or fails. Errors give the path and type of the offending value, but not its contents,
+// which may be secret.
+
+import (
+	"bytes"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// encodeValue returns JSON that has all of a value's data. It is for values whose reader chooses
+// the type: job results, signals and headers. Paths in errors start with root.
+func encodeValue(root string, value any) ([]byte, error) { return encodeAs(root, value, nil) }
+
+// encodeRoundTrip is like encodeValue, but also checks that the data survives being decoded into
+// the value's own type. It is for checkpoints and the results of child jobs.
+func encodeRoundTrip(root string, value any) ([]byte, error) {
+	return encodeAs(root, value, reflect.TypeOf(value))
+}
+
+// encodePayload is like encodeRoundTrip, but for a value that will be decoded into a T.
+func encodePayload[T any](payload T) (json.RawMessage, error) {
+	text, err := encodeAs("payload", payload, reflect.TypeFor[T]())
+	if err != nil {
+		return nil, fmt.Errorf("jobq: payload is not JSON-serializable: %w", err)
+	}
+	return text, nil
+}
+
+// encodeAs encodes a value that will be decoded into readAs, which is nil if that type is unknown.
+func encodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
+	if summary, ok := summarizeExec(value); ok {
+		return json.Marshal(summary)
+	}
+	var check valueCheck
+	if problem := check.visit(reflect.ValueOf(value), 0); problem != nil {
+		return nil, problem.under(root)
+	}
+	text, err := json.Marshal(value)
+	if err != nil {
+		return nil, err
+	}
+	if check.sawRawJSON || check.sawMarshaler {
+		if problem := findUnstorable(text, check.sawMarshaler); problem != nil {
+			return nil, problem.under(root)
+		}
+	}
+	if readAs == nil || readAs == rawMessageType || check.oneWay == nil && !hasLongNumber(text) {
+		return text, nil
+	}
+	decoded := reflect.New(readAs)
+	if json.Unmarshal(text, decoded.Interface()) != nil {
+		return text, nil // a reader with this type gets an error, and others are not affected
+	}
+	reencoded, err := json.Marshal(decoded.Elem().Interface())
+	if problem := findRounded(text, reencoded, isIntegerOrDecimal); problem != nil {
+		return nil, problem.under(root)
+	}
+	if check.oneWay != nil && (err != nil || !bytes.Equal(asStored(text), asStored(reencoded))) {
+		return nil, fmt.Errorf("%s would come back changed, because %s has a method to marshal "+
+			"it, but none to unmarshal it", root, check.oneWay)
+	}
+	return text, nil
+}
+
+// summarizeExec returns the data in the result of a driver's Exec method, which is all in unexported
+// fields. Steps and handlers often end by returning that result.
+func summarizeExec(value any) (summary any, ok bool) {
+	switch result := value.(type) {
+	case pgconn.CommandTag:
+		return result.String(), true
+	case sql.Result:
+		if reflect.TypeOf(result).PkgPath() == "database/sql" {
+			rows, err := result.RowsAffected()
+			return map[string]int64{"rows_affected": rows}, err == nil
+		}
+	}
+	return nil, false
+}
+
+// decodeValue is like json.Unmarshal, but fails if a large integer is rounded, as it is in a field
+// of type any.
+func decodeValue(root string, text []byte, target any) error {
+	if raw, ok := target.(*json.RawMessage); ok && raw != nil {
+		*raw = bytes.Clone(text)
+		return nil
+	}
+	if tag, ok := target.(*pgconn.CommandTag); ok && text[0] == '"' {
+		var summary string
+		err := json.Unmarshal(text, &summary)
+		*tag = pgconn.NewCommandTag(summary)
+		return err
+	}
+	if err := json.Unmarshal(text, target); err != nil {
+		return withoutContents(err)
+	}
+	if hasLongNumber(text) {
+		reencoded, _ := json.Marshal(target)
+		if problem := findRounded(text, reencoded, isInteger); problem != nil {
+			return problem.under(root)
+		}
+	}
+	return nil
+}
+
+var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+
+// withoutContents removes the input from a decoding error. encoding/json includes numbers, and
+// parsers such as that of time.Time quote their input.
+func withoutContents(err error) error {
+	var mismatch *json.UnmarshalTypeError
+	if errors.As(err, &mismatch) {
+		mismatch.Value, _, _ = strings.Cut(mismatch.Value, " ")
+	}
+	if _, isOutcome := asOutcome(err); isOutcome || !quotedText.MatchString(err.Error()) {
+		return err
+	}
+	return errors.New(quotedText.ReplaceAllString(err.Error(), `"..."`))
+}
+
+// encodeReport encodes a log line or progress value. These are not worth failing a job for, so it
+// keeps whatever encoding/json can encode, and logs a warning if that is not everything.
+func (j *Job) encodeReport(what string, value any) ([]byte, error) {
+	switch v := value.(type) {
+	case error:
+		return json.Marshal(errorText(v))
+	case string:
+		return json.Marshal(escapeUnstorable(v))
+	}
+	text, problem := encodeValue("value", value)
+	if problem == nil {
+		return text, nil
+	}
+	text, err := json.Marshal(value)
+	if err != nil {
+		return nil, fmt.Errorf("jobq: the %s is not JSON-serializable: %w", what, problem)
+	}
+	if !j.warnedAboutReport.Swap(true) {
+		j.log(j.logger().Warn, "has a "+what+" that is not stored in full: "+problem.Error())
+	}
+	return escapeUnstorableJSON(text), nil
+}
