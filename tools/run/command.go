@@ -18,7 +18,12 @@ import (
 	"jobq"
 )
 
-const exitDataError = 65 // EX_DATAERR from sysexits.h
+const (
+	exitDataError = 65 // EX_DATAERR from sysexits.h
+
+	// Linux limits an environment variable to 128 kB, including its name and terminator.
+	maxHeadersBytes = 128<<10 - len("JOBQ_HEADERS=\x00")
+)
 
 // stopSignalGrace applies when a command is killed by a stop signal such as SIGTERM. The whole
 // service may be stopping, so we wait this long to see whether the worker gets a signal too. It is
@@ -73,6 +78,10 @@ func (p *commandTarget) run(
 	if err != nil {
 		return nil, err
 	}
+	if size := len(job.Headers()); size > maxHeadersBytes {
+		return nil, jobq.Discard(fmt.Sprintf("the job's headers (%d bytes) exceed the 128 kB that "+
+			"JOBQ_HEADERS can hold: move the data into the payload", size))
+	}
 	stdout := &outputStream{job: job, copyTo: io.Discard, buffering: true}
 	stderr := &outputStream{job: job, copyTo: io.Discard}
 	if p.copyOutput {
@@ -99,9 +108,10 @@ func (p *commandTarget) run(
 		err = signalError{error: errors.New(supervisorName + " died, so the command was killed")}
 	case result.Status.ExitStatus() != 0:
 		err = exitError(result.Status, stdout.output.tail, stderr.output.tail)
-	case len(stdout.output.head) > maxResultBytes:
-		logger{}.Info(fmt.Sprint(job, " has no result, because its stdout exceeds 64 kB.",
-			" The output is in the job log, and ends with: ", stdout.output.lastLine()))
+	case storableBytes(stdout.output.head) < len(stdout.output.head):
+		stdout.stopBuffering()
+		logger{}.Info(fmt.Sprint(job, " has no result, because its stdout exceeds 64 kB or is not ",
+			"text. The output is in the job log, and ends with: ", stdout.output.lastLine()))
 		return stdout.output.head, nil
 	default:
 		return stdout.output.head, nil

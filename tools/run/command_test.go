@@ -28,12 +28,22 @@ func TestCommandExitStatusAndOutputDetermineOutcome(t *testing.T) {
 		`true`:                                   `completed 1`,
 		`echo text`:                              `completed 1 "text\n"`,
 		`echo [12345678901234567890123.10]`:      `completed 1 [12345678901234567890123.10]`,
-		`printf 'a\0b\377'`:                      "completed 1 \"a\uFFFDb\uFFFD\"",
+		`printf 'a\0b\377'`:                      cut("a", notText),
+		`printf 'ab\377'`:                        cut("ab", notText),
+		`echo 12345e7`:                           `completed 1 "12345e7\n"`,
+		`echo -0`:                                `completed 1 "-0\n"`,
+		`echo [1e-07]`:                           `completed 1 [0.0000001]`,
+		`echo [1e999999]`:                        `completed 1 "[1e999999]\n"`,
+		`printf '[{"a":1,"a":2}]'`:               `completed 1 "[{\"a\":1,\"a\":2}]"`,
+		`printf '{"a":{"a":"a"},"b":["a","a"]}'`: `completed 1 {"a": {"a": "a"}, "b": ["a", "a"]}`,
+		`printf %s '"\ud83d"'`:                   `completed 1 "\"\\ud83d\""`,
+		`printf %s '"\ud83d\ude00\ufffd"'`:       "completed 1 \"😀\uFFFD\"",
+		`printf %65535sé`:                        cut(strings.Repeat(" ", 65535), ""),
 		`printf %s '"\u0000"'`:                   `completed 1 "\"\\u0000\""`,
 		`printf %s '"\\u0000"'`:                  `completed 1 "\\u0000"`,
-		`echo 1e999999`:                          `completed 1`,
+		`echo 1e999999`:                          `completed 1 "1e999999\n"`,
 		`printf %65536s`:                         `completed 1 "` + strings.Repeat(" ", 65536) + `"`,
-		`printf %65537s`:                         `completed 1`,
+		`printf %65537s`:                         cut(strings.Repeat(" ", 65536), ""),
 		`exec >&- 2>&-; sleep 0.1; exit 4`:       `delayed 1 exit status 4`,
 		`echo no >&2; exit 65`:                   `dead 1 exit status 65: no`,
 		`printf 'a%9000s' | tr ' ' . >&2; false`: `delayed 1 exit status 1: ` + strings.Repeat(".", 2048),
@@ -53,21 +63,46 @@ func TestCommandExitStatusAndOutputDetermineOutcome(t *testing.T) {
 	}
 }
 
-func TestOversizedResultStillCompletesJob(t *testing.T) {
-	f := setUp(t, ", max_payload_bytes => 1024")
-	id := f.enqueueScript(`printf %5000s`, "")
-	f.drain(shell...)
-	f.equal("job outcome", outcome(id), "completed 1")
+// cut returns the outcome of a job whose output was cut after start.
+func cut(start, because string) string {
+	return fmt.Sprintf(`completed 1 {"output": %q, "jobq_dropped": "the output was cut after %d bytes%s"}`,
+		start, len(start), because)
 }
 
-func TestChildJobWithOversizedOutputDies(t *testing.T) {
-	f := setUp(t, "")
+func TestJobCompletesAndSaysThatItsOutputWasDropped(t *testing.T) {
+	f := setUp(t, ", max_payload_bytes => 1024")
+	want := map[string]string{}
 	f.enqueue("null", "")
-	child := query(`SELECT (jobq.spawn(job_id, token, 'part', '[{"payload": "printf %65537s"}]'))[1]
-		FROM jobq.dequeue($1, lease => '1 hour')`, t.Name())
+	token := query("SELECT job_id || ', ' || token FROM jobq.dequeue($1, lease => '1 hour')", f.queue)
+	batch := query("jobq.open_batch($1)", f.queue)
+	for script, reason := range map[string]string{
+		"printf %5000s":  "it is too large (5002 bytes as JSON)",
+		"printf %65537s": "the output was cut after 65536 bytes",
+	} {
+		child := query("(jobq.spawn("+token+`, $1,
+			jsonb_build_array(jsonb_build_object('payload', $1::text))))[1]`, script)
+		for _, id := range []string{
+			child, f.enqueueScript(script, ""), f.enqueueScript(script, ", batch => "+batch),
+		} {
+			want[id] = `completed 1 {"jobq_dropped": "` + reason
+		}
+	}
 	f.start(shell...)
-	f.awaitOutcome(child, "dead 1 ")
-	f.equal("the error names the limit", strings.Contains(outcome(child), "65536 bytes"), true)
+	for id := range want {
+		f.awaitOutcome(id, want[id])
+	}
+}
+
+func TestCommandGetsLargeHeadersOrDoesNotRun(t *testing.T) {
+	f := setUp(t, "")
+	enqueue := func(size int) string {
+		return f.enqueueScript(`echo ${#JOBQ_HEADERS}`,
+			fmt.Sprintf(", headers => jsonb_build_object('k', repeat('x', %d))", size-len(`{"k": ""}`)))
+	}
+	fits, tooLarge := enqueue(maxHeadersBytes), enqueue(maxHeadersBytes+1)
+	f.drain(shell...)
+	f.equal("job outcome", outcome(fits), fmt.Sprint("completed 1 ", maxHeadersBytes))
+	f.awaitOutcome(tooLarge, "dead 1 the job's headers")
 }
 
 func TestCommandReceivesPayloadAndEnvironment(t *testing.T) {
@@ -75,18 +110,14 @@ func TestCommandReceivesPayloadAndEnvironment(t *testing.T) {
 	f.env = []string{"JOBQ_SECRET=aHVzaA==", "JOBQ_NAME=inherited", "JOBQ_HEADERS=inherited", "NODE_CHANNEL_FD=3"}
 	odd := f.enqueue(`{"z":1.10,"a":["é\t\n<",123456789012345678901234567890]}`,
 		`, name => $3, group_key => $4, headers => '{"k": "v"}'`, "$(x) é\nWARN", "a=b\nc")
-	large := `, headers => jsonb_build_object('k', repeat('x', 4096))`
-	plain := f.enqueue("null", large)
-	f.enqueue("null", large)
+	plain := f.enqueue("null", "")
 	f.drain("--", "sh", "-c", `cat >$JOBQ_JOB_ID.in; printf %s "$JOBQ_QUEUE|$JOBQ_NAME|$JOBQ_GROUP_KEY|`+
 		`$JOBQ_ATTEMPT|$JOBQ_MAX_ATTEMPTS|$JOBQ_HEADERS|$JOBQ_SECRET$NODE_CHANNEL_FD|$0" >$JOBQ_JOB_ID.env; false`, "--url")
 	f.equal("command stdin", f.read(odd+".in"), query("SELECT payload FROM jobq.job("+odd+")"))
 	f.equal("command stdin", f.read(plain+".in"), "null")
 	f.equal("command environment",
 		f.read(odd+".env"), t.Name()+"|$(x) é\nWARN|a=b\nc|1|25|{\"k\": \"v\"}||--url")
-	f.equal("command environment", f.read(plain+".env"), t.Name()+"|||1|25|||--url")
-	f.equal("warnings about oversized headers",
-		strings.Count(f.read("log"), "headers that exceed"), 1)
+	f.equal("command environment", f.read(plain+".env"), t.Name()+"|||1|25|{}||--url")
 	f.equal("the job name is escaped in the log",
 		strings.Contains(f.read("log"), `é\nWARN) failed on attempt`), true)
 }

@@ -55,7 +55,7 @@ func main() {
 		os.Exit(2)
 	}
 	if err := runWorker(s); err != nil {
-		fmt.Fprintln(os.Stderr, "jobq-run:", strings.TrimPrefix(err.Error(), "jobq: "))
+		fmt.Fprintln(os.Stderr, "jobq-run:", escapeLine(strings.TrimPrefix(err.Error(), "jobq: ")))
 		os.Exit(1)
 	}
 }
@@ -188,10 +188,9 @@ var (
 	lastLogWritten chan struct{} // closed when the last line has been written
 )
 
-// print logs a message, escaping control characters so that jobs cannot forge log lines or inject
-// terminal escape sequences. Messages are dropped while stderr is blocked, because the worker must
-// keep renewing its leases.
-func (logger) print(level, message string) {
+// escapeLine escapes control characters, so that jobs cannot forge log lines or inject terminal
+// escape sequences.
+func escapeLine(message string) string {
 	var line strings.Builder
 	for _, c := range message {
 		if strconv.IsPrint(c) {
@@ -200,13 +199,19 @@ func (logger) print(level, message string) {
 			line.WriteString(strings.Trim(strconv.QuoteRune(c), "'"))
 		}
 	}
+	return line.String()
+}
+
+// print logs a message. Messages are dropped while stderr is blocked, because the worker must keep
+// renewing its leases.
+func (logger) print(level, message string) {
 	logMu.Lock()
 	defer logMu.Unlock()
 	if lastLogWritten == nil || isClosed(lastLogWritten) {
 		lastLogWritten = make(chan struct{})
 		go func(done chan struct{}) {
 			defer close(done)
-			log.Println(level, line.String())
+			log.Println(level, escapeLine(message))
 		}(lastLogWritten)
 		waitClosed(time.Second, lastLogWritten)
 	}

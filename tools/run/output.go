@@ -2,10 +2,7 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
-	"fmt"
 	"strings"
-	"unicode/utf8"
 )
 
 const (
@@ -43,31 +40,6 @@ func lastBytes(p []byte, n int) []byte {
 		return p[len(p)-n:]
 	}
 	return p
-}
-
-// oversizedOutput is a result that cannot be encoded. The worker treats it like any other result
-// that cannot be stored: a child job dies, and other jobs complete without a result.
-type oversizedOutput struct{}
-
-func (oversizedOutput) MarshalJSON() ([]byte, error) {
-	return nil, fmt.Errorf("the output exceeds jobq-run's limit of %d bytes", maxResultBytes)
-}
-
-// outputToResult converts output to a job result, or nil if it is empty. Valid JSON is passed
-// through verbatim to preserve numeric precision. Anything else becomes a string, including JSON
-// that contains a NUL, which jsonb cannot store.
-func outputToResult(output []byte) any {
-	if len(output) == 0 {
-		return nil
-	}
-	if len(output) > maxResultBytes {
-		return oversizedOutput{}
-	}
-	hasNUL := bytes.Contains(bytes.ReplaceAll(output, []byte(`\\`), nil), []byte(`\u0000`))
-	if json.Valid(output) && utf8.Valid(output) && !hasNUL {
-		return json.RawMessage(output)
-	}
-	return sanitizeText(output)
 }
 
 // sanitizeText replaces NUL bytes and invalid UTF-8, which PostgreSQL cannot store as text.

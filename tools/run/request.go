@@ -26,6 +26,8 @@ const (
 	// If the target hasn't responded in the last second, we check that a new connection stays open
 	// for this long before we send a job on it.
 	idleCheckHoldTime = 50 * time.Millisecond
+
+	commonHeaderLimit = 8000 // many servers reject a longer header line
 )
 
 var (
@@ -172,7 +174,14 @@ func (e *httpTarget) run(
 	if err == nil {
 		defer response.Body.Close()
 		e.lastResponseAt.Store(time.Now().UnixMilli())
-		return readResponse(response)
+		body, err := readResponse(response)
+		size, code := len(request.Header.Get("Jobq-Headers")), response.StatusCode
+		if size > commonHeaderLimit && (code == http.StatusBadRequest ||
+			code == http.StatusRequestHeaderFieldsTooLarge) {
+			err = fmt.Errorf("the job's headers (%d bytes as Jobq-Headers) may exceed the "+
+				"server's limit: %w", size, err)
+		}
+		return body, err
 	}
 	switch err = errors.Unwrap(err); { // unwrap to keep the URL out of the message
 	case ctx.Err() != nil:

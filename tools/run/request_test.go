@@ -44,9 +44,10 @@ func TestHTTPResponseDeterminesOutcome(t *testing.T) {
 	want := map[string]string{}
 	for answer, outcome := range map[string]string{
 		`HTTP/1.1 200 OK||{"a":1}`:                `completed 1 {"a": 1}`,
+		`HTTP/1.1 200 OK||12345e7`:                `completed 1 "12345e7"`,
 		`HTTP/1.1 204 No Content||`:               `completed 1`,
 		`HTTP/1.1 103 Hints||HTTP/1.1 201 A||<b>`: `completed 1 "<b>"`,
-		`HTTP/1.1 200 OK||` + long:                `completed 1`,
+		`HTTP/1.1 200 OK||` + long:                cut(long[:65536], ""),
 		html + "OK, 1 < 2 > 0":                    `completed 1 "OK, 1 < 2 > 0"`,
 		html + "<br />Fatal error":                `delayed 1 HTTP 200 OK, but the response is an HTML page: <br />Fatal`,
 		html + long + "<b>Fatal error</b>":        `delayed 1 HTTP 200 OK, but the response is an HTML page: xxx`,
@@ -71,12 +72,23 @@ func TestHTTPResponseDeterminesOutcome(t *testing.T) {
 	f.equal("requests", requests.Load(), len(want))
 	for id := range want {
 		got := outcome(id)
-		if !strings.HasPrefix(got, want[id]) || want[id][0] == 'c' && got != want[id] || len(got) > 2200 {
+		if !strings.HasPrefix(got, want[id]) || got != want[id] && (want[id][0] == 'c' || len(got) > 2200) {
 			t.Errorf("job outcome = %.200q, want %.200q", got, want[id])
 		}
 		f.equal("the URL's credentials are leaked",
 			strings.Contains(got+f.read("log"), "secret"), false)
 	}
+}
+
+func TestRejectedHeadersFailTheAttempt(t *testing.T) {
+	f := setUp(t, "")
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	server.Config.MaxHeaderBytes = 4000
+	server.Start()
+	defer server.Close()
+	id := f.enqueue("{}", ", headers => jsonb_build_object('k', repeat('x', 20000))")
+	f.drain("--url", server.URL)
+	f.awaitOutcome(id, "delayed 1 the job's headers (20019 bytes as Jobq-Headers) may exceed the server's limit: HTTP 431")
 }
 
 func TestRedirectErrorIncludesLocation(t *testing.T) {
@@ -135,7 +147,8 @@ func TestRequestIncludesPayloadMetadataAndSignatures(t *testing.T) {
 			"Jobq-Queue": f.queue, "Jobq-Attempt": "1", "Jobq-Max-Attempts": "25", "X-Key": "a, b",
 		}},
 		{`, headers => jsonb_build_object('traceparent', '00-1', 'k', repeat('é', 2000))`, map[string]string{
-			"Jobq-Name": "", "Ce-Type": "jobq.job", "Jobq-Headers": "", "Traceparent": "00-1",
+			"Jobq-Name": "", "Ce-Type": "jobq.job", "Traceparent": "00-1",
+			"Jobq-Headers":   "{%22k%22:%20%22" + strings.Repeat("%C3%A9", 2000) + "%22,%20%22traceparent%22:%20%2200-1%22}",
 			"Ce-Specversion": "1.0", "Ce-Source": "/jobq/" + f.queue, "Content-Type": "application/json",
 		}},
 	} {

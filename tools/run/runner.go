@@ -4,15 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"strconv"
 	"sync"
 	"time"
 
 	"jobq"
 )
-
-const maxHeadersBytes = 4 << 10 // size limit for a job's JSON-encoded headers
 
 // target executes jobs, by running a command or calling a URL.
 type target interface {
@@ -42,15 +39,14 @@ type metadataField struct{ name, value string }
 
 // runner dispatches a worker's jobs to a target.
 type runner struct {
-	worker           *jobq.Worker
-	target           target
-	warnLargeHeaders sync.Once
-	mu               sync.Mutex
-	probing          bool // the worker is paused, and a goroutine will resume it
+	worker  *jobq.Worker
+	target  target
+	mu      sync.Mutex
+	probing bool // the worker is paused, and a goroutine will resume it
 }
 
 func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (any, error) {
-	output, err := r.target.run(ctx, job, r.jobMetadata(job))
+	output, err := r.target.run(ctx, job, jobMetadata(job))
 	var killed signalError
 	switch {
 	case errors.As(err, &unavailableError{}):
@@ -81,19 +77,8 @@ func (r *runner) waitForShutdown(ctx context.Context, timeout time.Duration) boo
 	return true
 }
 
-// jobMetadata returns the job attributes to pass to the target. Unset attributes and oversized
-// headers have empty values.
-func (r *runner) jobMetadata(job *jobq.Job) []metadataField {
-	headers := string(job.Headers())
-	// Percent-encoding can triple the size, and common servers limit a header line to 8 kB.
-	if len(headers) > maxHeadersBytes || len(percentEncode(headers)) > 8000 {
-		headers = ""
-		r.warnLargeHeaders.Do(func() {
-			logger{}.Warn(fmt.Sprint(job, " has headers that exceed the size limit (4 kB, or 8 kB ",
-				"percent-encoded), so they were not passed to the handler. ",
-				"This warning is logged only once"))
-		})
-	}
+// jobMetadata returns the job attributes to pass to the target. Unset attributes have empty values.
+func jobMetadata(job *jobq.Job) []metadataField {
 	return []metadataField{
 		{"Jobq-Job-Id", strconv.FormatInt(job.ID, 10)},
 		{"Jobq-Token", strconv.FormatInt(job.Token, 10)},
@@ -102,7 +87,7 @@ func (r *runner) jobMetadata(job *jobq.Job) []metadataField {
 		{"Jobq-Group-Key", job.GroupKey},
 		{"Jobq-Attempt", strconv.Itoa(job.Attempt)},
 		{"Jobq-Max-Attempts", strconv.Itoa(job.MaxAttempts)},
-		{"Jobq-Headers", headers},
+		{"Jobq-Headers", string(job.Headers())},
 	}
 }
 

@@ -108,10 +108,10 @@ func (s *outputStream) log(line []byte) {
 	line = bytes.TrimRight(line, "\r\n")
 	for len(line) > maxLogLine {
 		cut := runeBoundary(line, maxLogLine)
-		_ = s.job.Log(sanitizeText(line[:cut]))
+		_ = s.job.Log(string(line[:cut]))
 		line = line[cut:]
 	}
-	_ = s.job.Log(sanitizeText(line))
+	_ = s.job.Log(string(line))
 }
 
 // scanLine is a bufio.SplitFunc that keeps the newline, and returns very long lines in pieces.

@@ -23,7 +23,8 @@ func TestNonResultOutputGoesToJobLog(t *testing.T) {
 		"result":  {`echo 7; echo note >&2`, "completed 1 7", "note"},
 		"failure": {`echo reason; exit 1`, "delayed 1 exit status 1: reason", "reason"},
 		"signal":  {`echo last; kill -9 $$`, "delayed 1 signal 9 (killed): last", "last"},
-		"large":   {`seq 20000`, "completed 1", numbers(20000)},
+		"large":   {`seq 20000`, cut(strings.ReplaceAll(numbers(20000), "|", "\n")[:65536], ""), numbers(20000)},
+		"binary":  {`printf 'a\0b\377'`, cut("a", notText), `a\x00b\xff`},
 		// A multi-line error begins with a one-line summary.
 		"discard": {
 			`printf 'a\nb'; exit 65`,

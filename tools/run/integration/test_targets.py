@@ -145,12 +145,13 @@ def test_httpbin_receives_job_headers(queue, httpbin):
     assert got["jobq-token"] and got["ce-source"]
 
 
-def test_response_over_64_kb_is_not_stored(queue, httpbin):
+def test_response_over_64_kb_is_cut(queue, httpbin):
     queue.worker("--url", f"{httpbin.url}/anything")
     # httpbin echoes the payload twice, so the response is double its size.
     below, above = queue.run("x" * 30_000), queue.run("x" * 34_000)
     assert (below.state, below.result["json"]) == ("completed", below.payload)
-    assert (above.state, above.result) == ("completed", None)
+    assert above.state == "completed"
+    assert above.result["jobq_dropped"] == "the output was cut after 65536 bytes"
 
 
 # 4. PHP's built-in web server, without a php.ini

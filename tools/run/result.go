@@ -1,0 +1,105 @@
+package main
+
+// This file converts a command's output or an HTTP response body to the job's result.
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+const notText = ", at a byte that is NUL or not UTF-8"
+
+// jobResult is a result that never fails its job, since the command or request has succeeded.
+type jobResult struct{ value any }
+
+// OptionalResult tells the library to complete even a child job or batch member if the value is too
+// large for the queue.
+func (r jobResult) OptionalResult() any { return r.value }
+
+// outputToResult converts output to a job result, or nil if it is empty. JSON is passed through
+// verbatim to preserve numeric precision, and other text becomes a string. Output that must be cut
+// becomes the libraries' marker for a dropped result.
+func outputToResult(output []byte) any {
+	switch size := storableBytes(output); {
+	case len(output) == 0:
+		return nil
+	case size < len(output):
+		reason := fmt.Sprintf("the output was cut after %d bytes", size)
+		if len(output) <= maxResultBytes || size <= maxResultBytes-utf8.UTFMax {
+			reason += notText
+		}
+		return jobResult{map[string]string{"jobq_dropped": reason, "output": string(output[:size])}}
+	case json.Valid(output) && survivesJSONB(output):
+		return jobResult{json.RawMessage(output)}
+	}
+	return jobResult{string(output)}
+}
+
+// storableBytes returns the length of the longest prefix that can be stored as text.
+func storableBytes(output []byte) (size int) {
+	for size < len(output) {
+		c, width := utf8.DecodeRune(output[size:])
+		if c == 0 || c == utf8.RuneError && width == 1 || size+width > maxResultBytes {
+			break
+		}
+		size += width
+	}
+	return size
+}
+
+var (
+	// escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its group matches NUL
+	// or a lone surrogate.
+	escapePattern = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)|\\.`)
+
+	hugeExponentPattern = regexp.MustCompile(`[eE][+-]?0*[1-9]\d{3}`)
+)
+
+// survivesJSONB reports whether PostgreSQL would store valid JSON without changing its meaning.
+func survivesJSONB(text []byte) bool {
+	for _, match := range escapePattern.FindAllSubmatch(text, -1) {
+		if match[1] != nil {
+			return false
+		}
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	first, _ := decoder.Token()
+	// A number on its own may only look like one, as a commit hash can, so it must keep its spelling.
+	if number, isNumber := first.(json.Number); isNumber {
+		isNegativeZero := number[0] == '-' && strings.Trim(string(number), "-0.") == ""
+		return !isNegativeZero && !strings.ContainsAny(string(number), "eE")
+	}
+	return valueSurvives(decoder, first)
+}
+
+// valueSurvives reads the rest of the value that starts with this token. It returns false if it
+// finds a duplicate key, or a number that may be out of range.
+func valueSurvives(decoder *json.Decoder, token json.Token) bool {
+	if number, isNumber := token.(json.Number); isNumber {
+		return !hugeExponentPattern.MatchString(string(number))
+	}
+	delimiter, isContainer := token.(json.Delim)
+	if !isContainer {
+		return true
+	}
+	keys := map[json.Token]bool{}
+	for decoder.More() {
+		if delimiter == '{' {
+			key, _ := decoder.Token()
+			if keys[key] {
+				return false
+			}
+			keys[key] = true
+		}
+		if element, _ := decoder.Token(); !valueSurvives(decoder, element) {
+			return false
+		}
+	}
+	_, err := decoder.Token() // the closing delimiter
+	return err == nil
+}
