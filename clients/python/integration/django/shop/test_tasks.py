@@ -305,7 +305,7 @@ class Worker(TransactionTestCase):
 
     @tag("slow")
     def test_command_sends_task_finished_after_recording_the_outcome(self):
-        self.assertRegex(self.run_two_tasks("--queue=default=1"), r"state=FAILED\nTraceback")
+        self.assertRegex(self.run_two_tasks("--queue=default=1"), r"state=FAILED\n  Traceback")
 
     @tag("slow")
     def test_command_sends_task_finished_for_tasks_in_child_processes(self):
