@@ -132,7 +132,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 		('unresolved', 'seq job_id from_job cancels since'),
 		('member', 'batch job_id check_at in_after child unknown queue_id'),
 		('outcome', 'job_id ended check_at queue_id state enqueued_by name result error revived'),
-		('unique_window', 'queue_id unique_key job_id until since'),
+		('unique_window', 'queue_id unique_key job_id until since name'),
 		('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since leases bytes'),
 		('delayed',
 			'visible_at job_id queue_id attempt priority job_tid group_id from_group_seq suspended leases '

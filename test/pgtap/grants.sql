@@ -365,9 +365,10 @@ SELECT matches(own, '^ERROR 42501 permission denied for job',
 		name || '() reports "permission denied" for a job that the role can only read')
 	FROM answer
 	WHERE name IN ('cancel', 'signal', 'run_now', 'delete_jobs') AND letter IN ('c', 'r');
--- Only roles that can read a schedule learn that it exists.
+-- A role with any privilege on the queue is refused, rather than told that there is no schedule.
 SELECT is(string_agg(letter || ' ' || left(own, 42), E'\n' ORDER BY letter),
-		E'c ERROR 42501 permission denied for schedule\ne (f)\nm (t)\no (t)\n'
+		E'c ERROR 42501 permission denied for schedule\n'
+		'e ERROR 42501 permission denied for schedule\nm (t)\no (t)\n'
 		'r ERROR 42501 permission denied for schedule',
 		'unschedule() requires the manage privilege or queue ownership')
 	FROM answer WHERE name = 'unschedule';
