@@ -270,7 +270,8 @@ def test_worker_exits_if_tasks_acknowledge_early_by_default(broker, settings, ta
 import celery, celery.signals, jobq.celery, os
 app = celery.Celery(broker={broker!r})
 app.config_from_object({settings!r}, namespace="CELERY")
-app.task(name="charge", **{task_options!r})(lambda: None)
+@app.task(name="charge", **{task_options!r})
+def charge(): pass
 celery.signals.worker_ready.connect(lambda **details: os._exit(0), weak=False)
 app.worker_main(["--quiet", "worker", "-P", "solo", "-Q", "startup", "--without-mingle"])
 """
