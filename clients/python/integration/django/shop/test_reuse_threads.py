@@ -141,7 +141,7 @@ class Isolation:
 
     def test_timed_out_task_does_not_share_its_transaction(self):
         jobq.create_queue(connection, "default", on_dead="skip")
-        self.addCleanup(jobq.alter_queue, connection, "default", on_dead="block")
+        self.addCleanup(jobq.create_queue, connection, "default", on_dead="block")
         late, _ = outlive_timeout.enqueue(), order_after_timeout.enqueue()
         call_command("jobq_worker", "--queue=default=2", "--max-jobs=2", verbosity=0)
         self.assertEqual(reloaded(late).status, "FAILED")
