@@ -104,7 +104,7 @@ func (c *valueCheck) visitStruct(v reflect.Value, info *typeInfo, depth int) *va
 		value, err := v.FieldByIndexErr(field.index)
 		switch {
 		case err != nil: // it is in an embedded pointer that is nil
-		case field.isEncoded && !(field.omitsZero && value.IsZero()):
+		case field.isEncoded && (!field.omitsZero || !value.IsZero()):
 			if problem := c.visit(value, depth+1); problem != nil {
 				return problem.in("." + field.name)
 			}

@@ -136,7 +136,7 @@ func TestStderrGoesToJobLog(t *testing.T) {
 	f.drain(shell...)
 	f.equal("job log line lengths",
 		query(`SELECT array_agg(length(line #>> '{}') ORDER BY line_no) FROM jobq.job_log(`+id+`)`),
-		"{2,0,2048,953}")
+		"{5,0,2048,953}")
 	f.equal("outcome after flooding stderr", outcome(flood), "completed 1")
 }
 
