@@ -38,7 +38,7 @@ PG_FUNCTION_INFO_V1(jobq_spawn_with_status);
 /* The client libraries save the children of a call named X under this prefix followed by X. */
 #define CHILDREN_PREFIX "jobq.children:"
 
-/* A job with at least this many steps has none to spare for copies; see reuse_children(). */
+/* Limit for the copies that reuse_children() saves, to leave room for the steps still to come. */
 #define MAX_STEPS_FOR_COPY 100
 
 /* Working state for spawn(). */

@@ -80,6 +80,8 @@ releases=()
 while read -r version revision; do
 	if checkout_git cat-file -e "$revision^{commit}" 2>/dev/null; then
 		releases+=("$version@$revision")
+	elif [[ $revision != v* && ${#releases[@]} != 0 ]]; then # we have the history of an earlier one
+		jobq_die "src/sql/releases.txt lists $revision, which is not a commit"
 	elif [ "$revision" != "v$current_version" ]; then # a release is tagged after it is tested
 		skip "requires the Git history, which lacks $revision: run git fetch --unshallow --tags"
 	fi
