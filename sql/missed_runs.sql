@@ -25,9 +25,10 @@ SELECT spelling, runs(spelling) = runs(plain) FROM (VALUES
 	('0 6 * * 0-0', '0 6 * * 0'), ('0 6 * * sun-sun', '0 6 * * 0'), ('0 6 * * 7-0', '0 6 * * 0'),
 	('0 6 * * sat-sun', '0 6 * * 6,0'), ('0 6 ? * mon', '0 6 * * 1'), ('0 6 5 * ?', '0 6 5 * *'),
 	('every 30m', 'every 30 minutes'), ('@every 10m', 'every 600 s'), (' @EVERY 1h30m ', 'every 90 min'),
-	('every 1.5 hours', 'every 90 min'), ('every 1 hour 30 minutes', 'every 90 min'), ('every hour', 'every 60m'),
+	('every 1min30s', 'every 90 s'), ('every 1.5 hours', 'every 90 min'), ('every 1 hour 30 minutes', 'every 90 min'), ('every hour', 'every 60m'),
 	('@every 1h0m0s', '@hourly'), ('at 2040-03-05T09:00:00.000Z', 'at 2040-03-05 09:00'),
 	('at 2040-03-05T09:00:59.000001+01:00', 'at 2040-03-05 08:01')) v (spelling, plain);
-SELECT outcome(format('SELECT runs(%L)', cron)) FROM unnest(ARRAY['every 5', 'every 1d', 'every 1 month', '@every',
-	'every 500ms', 'every 1.5s', 'every 5 minutes ago', '? 6 * * *', 'at 2040-03-05T09:00:00.Z']) cron;
+SELECT split_part(outcome(format('SELECT runs(%L)', cron)), ' | Use', 1) FROM unnest(ARRAY['every 5', 'every 1d', 'every 1 month', '@every',
+	'every 500ms', 'every 1.5s', 'every 5 minutes ago', 'every second day', 'every 15 minutes mon',
+	'every 10:00 minutes', 'every 0.5 days', 'every -5m', 'every 1e2s', 'every 0x10s', '? 6 * * *', 'at 2040-03-05T09:00:00.Z']) cron;
 SELECT * FROM jobq.verify();

@@ -22,10 +22,12 @@ CALL start('claim', true);
 CALL start('enqueue', true);
 SELECT jobq.enqueue('q', name => 'behind', group_key => 'g') > 0;
 
+SELECT jobq.find_job('q', 'claim') AS late \gset
 -- The scheduler skips the two jobs that this transaction has locked.
 BEGIN;
 SELECT jobq.signal(jobq.find_job('q', 'claim'), 'packed'), jobq.signal(jobq.find_job('q', 'enqueue'), 'packed');
 SELECT jobq.test_clock('2 h') > now();
+SELECT jobq.signal(:late, 'shipped');
 SELECT jobq.enqueue('q', name => 'new', unique_key => 'enqueue', delay => '1 day') > 0;
 SELECT count(*) FILTER (WHERE name = 'claim') FROM jobq.dequeue('q');
 COMMIT;

@@ -4,6 +4,7 @@ package jobq_test
 
 import (
 	"context"
+	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -118,9 +119,11 @@ func TestStepCanReturnTheResultOfExec(t *testing.T) {
 			func(ctx context.Context) (pgconn.CommandTag, error) { return pool.Exec(ctx, query) }))
 		result, err := jobq.Step(ctx, job, "sql",
 			func(ctx context.Context) (any, error) { return db.ExecContext(ctx, query) })
-		return []any{tag.RowsAffected(), result}, err
+		typed := must(jobq.Step(ctx, job, "typed",
+			func(ctx context.Context) (sql.Result, error) { return db.ExecContext(ctx, query) }))
+		return []any{tag.RowsAffected(), result, must(typed.RowsAffected())}, err
 	})
-	equal(t, "results", string(must(jobq.Perform(ctx, w, kind, 0))), `[3,{"rows_affected":3}]`)
+	equal(t, "results", string(must(jobq.Perform(ctx, w, kind, 0))), `[3,{"rows_affected":3},3]`)
 }
 
 func TestRunAllInStopsACancelledWorkflow(t *testing.T) {

@@ -165,8 +165,8 @@ func (j *Job) takeUpdates(maxBytes int) *operation {
 		return nil
 	}
 	if buf.dropped > 0 { // add this at the end, because the server also drops the oldest lines
-		notice := fmt.Appendf(nil, `"jobq dropped %d earlier log lines, because the job logged `+
-			`faster than they could be stored"`, buf.dropped)
+		const format = `"jobq: dropped %d earlier log lines: the buffer was full"`
+		notice := fmt.Appendf(nil, format, buf.dropped)
 		buf.lines, buf.size, buf.dropped = append(buf.lines, notice), buf.size+len(notice), 0
 	}
 	for ; count < len(buf.lines) && size < maxBytes; count++ {

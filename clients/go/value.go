@@ -7,6 +7,7 @@ package jobq
 import (
 	"bytes"
 	"database/sql"
+	"database/sql/driver"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -72,16 +73,22 @@ func encodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
 	return text, nil
 }
 
-// summarizeExec returns the data in the result of a driver's Exec method, which is all in unexported
+type execSummary struct {
+	RowsAffected int64 `json:"rows_affected"`
+}
+
+// summarizeExec returns the data in the result of a driver's Exec method, which has only unexported
 // fields. Steps and handlers often end by returning that result.
 func summarizeExec(value any) (summary any, ok bool) {
 	switch result := value.(type) {
 	case pgconn.CommandTag:
 		return result.String(), true
+	case driver.RowsAffected:
+		return execSummary{int64(result)}, true
 	case sql.Result:
 		if reflect.TypeOf(result).PkgPath() == "database/sql" {
 			rows, err := result.RowsAffected()
-			return map[string]int64{"rows_affected": rows}, err == nil
+			return execSummary{rows}, err == nil
 		}
 	}
 	return nil, false
@@ -98,6 +105,12 @@ func decodeValue(root string, text []byte, target any) error {
 		var summary string
 		err := json.Unmarshal(text, &summary)
 		*tag = pgconn.NewCommandTag(summary)
+		return err
+	}
+	if result, ok := target.(*sql.Result); ok && text[0] == '{' {
+		var summary execSummary
+		err := json.Unmarshal(text, &summary)
+		*result = driver.RowsAffected(summary.RowsAffected)
 		return err
 	}
 	if err := json.Unmarshal(text, target); err != nil {

@@ -211,8 +211,8 @@ typedef struct LockedSchedule
  * Look up and lock the schedule named by the first SQL argument. The caller must finish with
  * spi_end() and xact_call_end().
  *
- * Raises 42704 if the schedule does not exist or is hidden from the current user, and 42501 if the
- * user can read it but does not manage its queue.
+ * Raises 42704 if the schedule does not exist or the user has no privilege on its queue, and 42501
+ * if the user does not manage that queue.
  */
 static void
 begin_schedule_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope,

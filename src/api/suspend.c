@@ -305,7 +305,10 @@ typedef struct SignalTarget
 	QueueInfo *queue;
 } SignalTarget;
 
-/* Return true if the target job is past its TTL and not active, so it will never run again. */
+/*
+ * Return true if the target job is past its TTL and not active, so it will never run again. A job
+ * with steps is marked dead instead, and can be retried.
+ */
 static bool
 target_has_expired(SignalTarget *target, Snapshot snapshot)
 {
@@ -315,7 +318,7 @@ target_has_expired(SignalTarget *target, Snapshot snapshot)
 	int position;
 	bool active;
 
-	if (!job_ttl_expired(target->job_slot, &now))
+	if (!job_ttl_expired(target->job_slot, &now) || steps_exist(target->queue, target->job_id))
 		return false;
 	leases = store_open_read(TABLE_LEASE);
 	active = store_lease_find_by_job(leases, snapshot, target->job_slot, &lease, &position);
@@ -325,7 +328,7 @@ target_has_expired(SignalTarget *target, Snapshot snapshot)
 
 /*
  * Look up the live or dead job to be signaled, and set target->queue. Returns false if it does not
- * exist or is hidden from the current user. Raises 42501 if the user can read it but not signal it.
+ * exist or the user has no privilege on its queue. Raises 42501 if the user may not signal it.
  */
 static bool
 find_signal_target(SignalTarget *target)
@@ -336,9 +339,9 @@ find_signal_target(SignalTarget *target)
 	target->queue = NULL;
 	if (store_job_fetch(target->tables.job, snapshot, target->job_id, NULL, target->job_slot))
 	{
-		if (!target_has_expired(target, snapshot))
-			target->queue =
-				queue_by_id(DatumGetInt32(slot_value(target->job_slot, Anum_job_queue_id)));
+		target->queue = queue_by_id(DatumGetInt32(slot_value(target->job_slot, Anum_job_queue_id)));
+		if (target->queue && target_has_expired(target, snapshot))
+			target->queue = NULL;
 		enqueued_by = slot_text(target->job_slot, Anum_job_enqueued_by);
 	}
 	else if (store_finished_find(&target->finished_lookup, snapshot, target->job_id) ==

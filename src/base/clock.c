@@ -82,7 +82,7 @@ interval_to_usecs_from(TimestampTz start, const Interval *interval, const char *
 	Interval exact = {.day = interval->day};
 	Timestamp end;
 
-	/* Beyond 1,000 years, the calendar could overflow, and the caller's limit is exceeded anyway. */
+	/* Beyond 1,000 years, the calendar could overflow, and any limit is exceeded anyway. */
 	if (months.month == 0 || months.month > 12000 || months.month < -12000)
 		return interval_to_usecs(interval, argname, min, max);
 	end = DatumGetTimestamp(DirectFunctionCall2(timestamp_pl_interval, TimestampGetDatum(start),

@@ -11,14 +11,17 @@
 #include "postgres.h"
 
 #include <ctype.h>
+#include <math.h>
 
 #include "utils/datetime.h"
+#include "utils/formatting.h"
 #include "utils/timestamp.h"
 
 #include "base/compat.h"
 #include "base/cron.h"
 
 #define MAX_INTERVAL_SECS (366 * SECS_PER_DAY)
+#define SPACES " \t\r\n\f\v"
 
 typedef struct CronField
 {
@@ -280,40 +283,62 @@ parse_nickname(const char *expr_text, const char *word, CronExpr *e)
 		"Use @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually.");
 }
 
+/* Read a unit and any spaces around it. Returns its length in seconds, or 0 if it is unknown. */
+static int
+read_unit(const char **p)
+{
+	static const struct
+	{
+		const char *names;
+		int seconds;
+	} units[] = {{" s sec secs second seconds ", 1},
+				 {" m min mins minute minutes ", 60},
+				 {" h hr hrs hour hours ", 3600}};
+	const char *start = *p + strspn(*p, SPACES);
+	int length = strspn(start, "abcdefghijklmnopqrstuvwxyz");
+
+	*p = start + length + strspn(start + length, SPACES);
+	for (int i = 0; i < lengthof(units); i++)
+		if (strstr(units[i].names, psprintf(" %.*s ", length, start)))
+			return units[i].seconds;
+	return 0;
+}
+
 /*
- * Parse the duration that follows "every", such as "5 minutes", "1h30m" or just "hour". Days are
- * rejected, because a reader would expect them to follow the schedule's time zone.
+ * Parse the duration that follows "every": numbers with units, as in "5 minutes" or "1h30m", or
+ * just a unit. Days are rejected, because a reader would expect them to follow the time zone.
+ * PostgreSQL's interval parser is too lenient for this: it reads "second day" as one second.
  */
 static void
 parse_every_expression(const char *expr_text, const char *duration, CronExpr *e)
 {
 	const char *const hint = "Use seconds, minutes, or hours, as in \"every 5 minutes\". For a "
 							 "daily schedule, use a cron expression such as \"0 3 * * *\".";
-	char *input = psprintf(isalpha((unsigned char) duration[0]) ? "1 %s" : "%s", duration);
-	char *fields[MAXDATEFIELDS];
-	int types[MAXDATEFIELDS];
-	char buffer[256];
-	struct pg_itm_in parts = {0};
-	int length = strlen(input);
-	int nfields;
-	int type;
+	const char *p = asc_tolower(duration, strlen(duration));
+	const char *after_unit = p;
+	int unit = read_unit(&after_unit);
+	double seconds = 0;
 
-	while (length > 0 && isspace((unsigned char) input[length - 1]))
-		length--;
-	/* PostgreSQL would read a number without a unit as seconds. */
-	if (length == 0 || !isalpha((unsigned char) input[length - 1]) ||
-		ParseDateTime(input, buffer, sizeof(buffer), fields, types, MAXDATEFIELDS, &nfields) != 0 ||
-		DecodeInterval(fields, types, nfields, INTERVAL_FULL_RANGE, &type, &parts) != 0 ||
-		parts.tm_year != 0 || parts.tm_mon != 0 || parts.tm_mday != 0)
-		report_invalid_expression(
-			expr_text, "The word \"every\" must be followed by a number and a supported unit.",
-			hint);
-	e->interval_secs = parts.tm_usec / USECS_PER_SEC;
-	if (e->interval_secs < 1 || e->interval_secs > MAX_INTERVAL_SECS ||
-		parts.tm_usec % USECS_PER_SEC != 0)
+	if (unit != 0 && *after_unit == '\0')
+		p = psprintf("1 %s", p);
+	do
+	{
+		char *end;
+		double count = strtod(p, &end);
+		bool is_number = end > p && end == p + strspn(p, "0123456789.");
+
+		p = end;
+		if (!is_number || (unit = read_unit(&p)) == 0)
+			report_invalid_expression(
+				expr_text, "The word \"every\" must be followed by a number and a supported unit.",
+				hint);
+		seconds += count * unit;
+	} while (*p != '\0');
+	if (seconds < 1 || seconds > MAX_INTERVAL_SECS || fabs(seconds - rint(seconds)) > 1e-6)
 		report_invalid_expression(
 			expr_text,
 			"The interval must be a whole number of seconds, between 1 second and 366 days.", hint);
+	e->interval_secs = (int64) rint(seconds);
 	e->kind = CRON_EVERY;
 }
 
@@ -414,8 +439,7 @@ cron_parse(const char *text, CronExpr *e)
 	int n = 0;
 
 	memset(e, 0, sizeof(*e));
-	for (char *word = strtok_r(copy, " \t\r\n\f\v", &save); word;
-		 word = strtok_r(NULL, " \t\r\n\f\v", &save))
+	for (char *word = strtok_r(copy, SPACES, &save); word; word = strtok_r(NULL, SPACES, &save))
 	{
 		if (n <= NUM_FIELDS)
 			words[n] = word;

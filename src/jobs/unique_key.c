@@ -144,8 +144,8 @@ unique_key_next_in_range(UniqueKeyContext *ctx, const text *from, const text *to
  * owns or has reserved it. If ctx->wait is false and the answer depends on an in-progress
  * transaction, return false and set *owner_id to 0.
  *
- * Also sets ctx->owner, and ctx->owner_name unless *owner_id is 0. If no live job owns the key, sets
- * ctx->conflicts too.
+ * Also sets ctx->owner, and ctx->owner_name unless *owner_id is 0. If no live job owns the key,
+ * sets ctx->conflicts too.
  */
 bool
 unique_key_is_free(UniqueKeyContext *ctx, const text *key, int64 *owner_id)

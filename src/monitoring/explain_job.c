@@ -140,9 +140,10 @@ describe_outcome(ExplainJobState *es)
 					   format_time_column(es, JOB_FINISHED));
 			break;
 		case OUTCOME_DEAD:
-			add_reason(
-				es, "state", "The job failed permanently at %s on attempt %d of %d (reason: %s).",
-				format_time_column(es, JOB_FINISHED), attempt, max_attempts, job->dead_reason);
+			add_reason(es, "state", "The job failed permanently at %s%s (reason: %s).",
+					   format_time_column(es, JOB_FINISHED),
+					   attempt > 0 ? psprintf(" on attempt %d of %d", attempt, max_attempts) : "",
+					   job->dead_reason);
 			break;
 		case OUTCOME_DELETED:
 		case OUTCOME_NONE:

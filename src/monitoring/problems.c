@@ -727,8 +727,8 @@ report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary 
 			   cause->capped ? "At least " : "", cause->njobs, cause->njobs == 1 ? "" : "s", queue,
 			   cause->mixed_kinds ? " with various errors" : "",
 			   cause->nids == 0
-				   ? " and expired. Delete expired jobs, or pass their IDs to redrive() to"
-					 " retry them"
+				   ? " and expired. To finish the work, pass the job IDs to redrive(). Otherwise,"
+					 " delete the jobs"
 				   : "");
 	reason_append_error(last_problem(scan), cause->error);
 	initStringInfo(&ids);

@@ -19,8 +19,8 @@ Arguments:
 - priority: Lower numbers start first, -32768 to 32767. Default: 1000.
 - delay, run_at: Earliest start, as either an interval from now (0 to 100 years) or a timestamp, but
   not both. A time in the past means now.
-- expires_in: TTL, 1 ms to 100 years. The job expires if it is still waiting after this long. Must
-  be longer than `delay`.
+- expires_in: TTL, 1 ms to 100 years. The job expires if it is still waiting after this long, or
+  is marked dead if it has saved a step. Must be longer than `delay`.
 - max_attempts, timeout: Override the queue''s settings for this job.
 - cost: How much each attempt counts against rate limits, 0 or greater. Default: 1.
 - headers: JSON object of metadata, delivered with the payload.
@@ -54,6 +54,7 @@ Errors:
 - 42501 if you have no privilege on a dependency''s queue.
 - 22023 if `after` contains an ID that was never issued, if a member would depend on its own batch,
   or if the job would expire before it starts.
+- 22023 if the unique key belongs to a job with another name, whatever on_conflict is.
 - 22023 if you combine `replace` with `after` or `batch`, or use `replace`, `skip` or unique_for
   without a unique key.
 - 22004 if `after` contains NULL.

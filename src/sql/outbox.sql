@@ -90,8 +90,7 @@ COMMENT ON FUNCTION jobq_internal.check_received_order IS
 
 -- Enqueue a received job with the sender's options, and return the row to store in jobq.outbox. All
 -- times, including unique_for, are measured from the application's enqueue() call, so replication
--- lag does not affect them. Duplicates are dropped even with on_conflict => 'error', since there
--- would be nothing for an administrator to fix.
+-- lag does not affect them.
 --
 -- A sender can forge the source column, so all lookups on its behalf are restricted to senders with
 -- the same role. The SET clauses ensure that every session parses the options the same way.

@@ -200,7 +200,7 @@ COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 '- enqueued: A job was enqueued as job_id.
 - skipped: An earlier job was still unfinished.
 - missed: jobq was not running or the schedule was more than three hours overdue, and the `missed`
-  policy dropped this run.
+  policy or expires_in dropped this run.
 - failed: Enqueueing the job failed.
 - paused, resumed: Someone called pause_schedule() or resume_schedule().';
 COMMENT ON COLUMN jobq.schedule_runs.job_state IS

@@ -730,7 +730,7 @@ class Model:
     def signal(self, job_id, name, payload, unique_key=None):
         """Stores a signal, and wakes the job if it is waiting for that signal (rule 21)."""
         job = self.jobs[job_id]
-        if job.deleted or job.phase in FINAL or self.is_overdue(job):
+        if job.deleted or job.phase in FINAL or (self.is_overdue(job) and not job.steps):
             return "not_found"
         if unique_key and any((s.name, s.unique_key) == (name, unique_key) for s in job.signals):
             return "duplicate"

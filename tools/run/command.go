@@ -110,8 +110,8 @@ func (p *commandTarget) run(
 		err = exitError(result.Status, stdout.output.tail, stderr.output.tail)
 	case storableBytes(stdout.output.head) < len(stdout.output.head):
 		stdout.stopBuffering()
-		logger{}.Info(fmt.Sprint(job, " has no result, because its stdout exceeds 64 kB or is not ",
-			"text. The output is in the job log, and ends with: ", stdout.output.lastLine()))
+		logger{}.Info(fmt.Sprint(job, " had its output cut, because it exceeds 64 kB or is not ",
+			"text. All of it is in the job log, and ends with: ", stdout.output.lastLine()))
 		return stdout.output.head, nil
 	default:
 		return stdout.output.head, nil

@@ -82,6 +82,13 @@ def test_a_refused_step_result_shows_the_path_and_both_fixes():
         perform_step(lambda: {"a": [Decimal(1)]})
 
 
+def test_a_wrong_annotation_matters_only_if_the_result_needs_a_type():
+    assert perform_step(lambda: None, returns=Quote) is None
+    assert perform_step(lambda: (False, None), returns=tuple[bool, str]) == [False, None]
+    with pytest.raises(RuntimeError, match="correct the annotation"):
+        perform_step(lambda: Decimal(1), returns=Quote)
+
+
 def test_a_secret_is_refused_even_if_equality_ignores_it():
     with pytest.raises(RuntimeError, match=r"result.token has type SecretStr.*masked"):
         perform_step(lambda: Session(pydantic.SecretStr("abc")), returns=Session)

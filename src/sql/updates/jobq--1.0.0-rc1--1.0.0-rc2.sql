@@ -1377,6 +1377,58 @@ one of the queues that this role could consume at the time.
 Errors: 42501 if the key belongs to other roles; 40001 above READ COMMITTED if another transaction
 changed the key concurrently.';
 
+COMMENT ON FUNCTION jobq.enqueue IS
+'Adds a job to a queue and returns its job ID. Workers see the job once your transaction commits.
+
+Arguments:
+- payload: Any JSON value, up to the queue''s max_payload_bytes and 1,000 levels deep. Must not be
+  NULL.
+- name: Job type, used to select a handler and shown in views, 1 to 256 bytes.
+- priority: Lower numbers start first, -32768 to 32767. Default: 1000.
+- delay, run_at: Earliest start, as either an interval from now (0 to 100 years) or a timestamp, but
+  not both. A time in the past means now.
+- expires_in: TTL, 1 ms to 100 years. The job expires if it is still waiting after this long, or
+  is marked dead if it has saved a step. Must be longer than `delay`.
+- max_attempts, timeout: Override the queue''s settings for this job.
+- cost: How much each attempt counts against rate limits, 0 or greater. Default: 1.
+- headers: JSON object of metadata, delivered with the payload.
+- group_key: Puts the job in a group, 1 to 256 bytes. Jobs in a FIFO group run one at a time, in
+  commit order. Default: no group.
+- group_lease: Duration of a group lease that starts with this job, 1 ms to 30 days. Default: the
+  group''s or queue''s setting.
+- unique_key: Key for deduplication, 1 to 256 bytes. Only one job in the queue can have the key at a
+  time.
+- unique_for: Keeps the unique key reserved for this long after enqueueing, 1 ms to 100 years.
+- on_conflict: What to do if the unique key is taken. `keep` returns the existing job''s ID, `skip`
+  returns NULL, and `error` raises 42710. `replace` updates the existing job''s content and start
+  time, provided it is waiting and has not begun a workflow. Otherwise, `replace` adds a new job and
+  the old job never starts again.
+- max_delay: Limits debouncing with `replace`, 0 to 100 years. The job is due at most this long
+  after it was first enqueued, however often it is postponed, unless it is waiting for a unique_for
+  period to pass.
+- after: Up to 1,000,000 job IDs. The job stays `pending` until all these dependencies complete.
+- after_dead: What to do if a dependency finishes without completing. `wait` leaves the job pending,
+  `cancel` cancels it, and `run` treats the dependency as completed.
+- batch: ID of a batch to add the job to, from open_batch().
+
+If another transaction has locked the unique key, the call waits for that transaction.
+
+Errors:
+- JQ004 if the payload or headers are too large.
+- 42710 if the unique key is taken and on_conflict is `error`. With `batch`, `keep` also raises this
+  error if the existing job is not in the batch.
+- 42704 if the batch does not exist, if a dependency has left the history and after_dead is not
+  `run`, or if another transaction enqueued a dependency and has not committed.
+- 42501 if you have no privilege on a dependency''s queue.
+- 22023 if `after` contains an ID that was never issued, if a member would depend on its own batch,
+  or if the job would expire before it starts.
+- 22023 if the unique key belongs to a job with another name, whatever on_conflict is.
+- 22023 if you combine `replace` with `after` or `batch`, or use `replace`, `skip` or unique_for
+  without a unique key.
+- 22004 if `after` contains NULL.
+- 55000 if the batch no longer accepts members. COMMIT can raise this error too.
+- 0A000 may be raised by PREPARE TRANSACTION if you used group_key, `after` or `batch`.';
+
 COMMENT ON FUNCTION jobq.cancel IS
 'Cancels a waiting job, or asks the worker to stop a running job. At commit, cancellation cascades
 to its child jobs or batch members, recursively.
@@ -1652,6 +1704,14 @@ next run time is unaffected. The schedule_runs view records who triggered the ru
 
 Errors: 42704 if the schedule does not exist or you have no privilege on its queue; 42501 if you
 lack `manage` there; 55006 if `overlap` is `skip` and an earlier job is unfinished.';
+
+COMMENT ON COLUMN jobq.schedule_runs.outcome IS
+'- enqueued: A job was enqueued as job_id.
+- skipped: An earlier job was still unfinished.
+- missed: jobq was not running or the schedule was more than three hours overdue, and the `missed`
+  policy or expires_in dropped this run.
+- failed: Enqueueing the job failed.
+- paused, resumed: Someone called pause_schedule() or resume_schedule().';
 
 COMMENT ON FUNCTION jobq.signal IS
 'Sends a signal to a job. Each signal resolves one suspend() wait. If the call might be repeated,

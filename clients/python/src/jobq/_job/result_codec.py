@@ -20,6 +20,11 @@ _DECLARE_TYPE = (
     "Return plain JSON values, or declare the exact type with a return annotation or returns=, as"
     " in returns=Decimal"
 )
+_CORRECT_TYPE = "result does not have its declared type, so correct the annotation or returns="
+
+
+class TypeMismatch(ValueError):
+    """A result is not valid for its declared type."""
 
 
 class ResultCodec:
@@ -33,11 +38,23 @@ class ResultCodec:
         `is_restored` means that the reader has declared a type, even if we know of none.
         """
         if self._declared is not None:
-            return self._declared.serialize(value, "result", Mode.STEP)
+            from pydantic import ValidationError
+
+            try:
+                return self._declared.serialize(value, "result", Mode.STEP)
+            except ValidationError as error:
+                raise TypeMismatch(f"{_CORRECT_TYPE}: {error}") from None
         try:
             return to_jsonb(value, "result", Mode.LOSSLESS if is_restored else Mode.STEP)
         except WrongType as error:
             raise TypeError(f"{error}. {self._fix}") from None
+
+    def accepts(self, value: object) -> bool:
+        try:
+            self.serialize(value)
+        except (TypeError, ValueError):
+            return False
+        return True
 
     def restore(self, stored: Any) -> Any:
         """Returns a new value for parsed JSON. Raises ValueError if that has another type."""

@@ -39,7 +39,7 @@ from .actions import CHECKPOINT_STEP, Action
 from .final_failures import FinalFailure, FinalFailures
 from .lifecycle import Lifecycle
 from .outcomes import LEASE_NOT_RENEWED, Fail, NoHandler, Outcome
-from .result_codec import PLAIN, RETURN_NOTHING, ResultCodec
+from .result_codec import PLAIN, RETURN_NOTHING, ResultCodec, TypeMismatch
 from .update_buffer import UpdateBuffer
 
 P = TypeVar("P")
@@ -440,7 +440,13 @@ class JobRun(Lifecycle):
     async def store_step(self, name: str, value: object, codec: ResultCodec = PLAIN) -> Any:
         """Saves a step's result, and returns it as a replay will see it."""
         try:
-            text = codec.serialize(value)
+            try:
+                text = codec.serialize(value)
+            except TypeMismatch:
+                # Annotations are often slightly wrong, and a plain value needs none.
+                if not PLAIN.accepts(value):
+                    raise
+                codec, text = PLAIN, PLAIN.serialize(value)
             result = stored = as_stored(json.loads(text))
             if codec is not PLAIN:
                 result = codec.restore(stored)
