@@ -6,11 +6,13 @@ SET timezone = 'America/Los_Angeles';
 SELECT jobq.create_queue('q', lease => '1 day');
 -- Go to a January 31 that is still January 30 in the session's time zone.
 SELECT jobq.test_clock('2096-01-31 01:00Z'::timestamptz - now()) > now();
-CREATE FUNCTION day(at timestamptz) RETURNS text LANGUAGE sql AS $$SELECT to_char(at AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24')$$;
+CREATE FUNCTION day(at timestamptz) RETURNS text LANGUAGE sql AS $$SELECT to_char(at AT TIME ZONE 'UTC',
+	'YYYY-MM-DD HH24')$$;
 
 CREATE TABLE later AS SELECT period, id
 FROM unnest('{1 mon,1 year,1 year 1 mon 1 day 2 hours,2 mons -1 day,45 days,99 years}'::interval[]) period,
-	jobq.enqueue('q', delay => period, expires_in => period + '1 hour', unique_key => period::text, unique_for => period) id;
+	jobq.enqueue('q', delay => period, expires_in => period + '1 hour', unique_key => period::text,
+	unique_for => period) id;
 SELECT period, day(j.run_at), day(j.expires_at) FROM later, jobq.job(id) j ORDER BY id;
 SELECT day(until) FROM jobq_internal.unique_window ORDER BY job_id LIMIT 1;
 SELECT outcome(format('SELECT jobq.enqueue(''q'', delay => %L) > 0', period))

@@ -100,7 +100,8 @@ SELECT outcome('SELECT jobq.redrive(' || args || ')')
 		$$'many', max_jobs => NULL$$, $$'many', max_jobs => 1000001$$]) args;
 
 -- By default, dead jobs are kept forever, and redrive() retries them all.
-SELECT jobq.create_queue('kept', max_attempts => 1), jobq.create_queue('brief', max_attempts => 1, keep_dead => '30 days');
+SELECT jobq.create_queue('kept', max_attempts => 1), jobq.create_queue('brief', max_attempts => 1,
+	keep_dead => '30 days');
 SELECT count(jobq.enqueue('kept')), jobq.enqueue('brief') > 0 AS brief FROM generate_series(1, 1500);
 SELECT count(jobq.fail(job_id, token)) FROM generate_series(1, 2) n, jobq.dequeue_any('{kept,brief}', 998 + n);
 SELECT jobq.test_clock('50 years') > now();

@@ -2,7 +2,8 @@
 \i sql/include/setup.sql
 \pset tuples_only on
 \pset format unaligned
-SELECT jobq.create_queue('failures'), jobq.create_queue('q', dead_letter_queue => 'failures', events => '{dead,expired}');
+SELECT jobq.create_queue('failures'), jobq.create_queue('q', dead_letter_queue => 'failures',
+	events => '{dead,expired}');
 CREATE PROCEDURE start(name text, has_step boolean, group_key text DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
 	d jobq.delivery;

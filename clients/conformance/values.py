@@ -16,6 +16,7 @@ import tempfile
 from pathlib import Path
 
 from run import adapter_of
+
 from servers import Database, Server
 
 PLACES = "payload", "step", "child", "result", "checkpoint", "signal", "header"

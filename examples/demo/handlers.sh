@@ -62,6 +62,7 @@ jobq_sql "
 
 say "$sales sales enqueued by a trigger; one in 200 is invalid, one in 50 is rolled back"
 echo '   "retrying" and "dead" events:'
+# shellcheck disable=SC2016 # the inner shell expands these
 setsid bash -c 'position=NULL; while sleep 0.3; do
 	while IFS="|" read -r at event; do position=$at && echo "          $event"; done < <(psql -XAtc "
 		SELECT position, concat_ws(chr(32), event, job_id, left(error, 100)) FROM jobq.events($position)")

@@ -374,7 +374,7 @@ sub layers
 
 # Limit lines to 100 columns in src/, the Python library and clients/conformance. The other
 # libraries have their own formatters. SQL and Perl files elsewhere may use 120 columns, to fit the
-# statements in tests.
+# statements in tests. The rows of a table are exempt.
 sub columns
 {
 	for my $file (all_files())
@@ -388,7 +388,7 @@ sub columns
 			$n++;
 			1 while $line =~ s/^([^\t]*)\t/$1 . ' ' x (4 - length($1) % 4)/e;
 			breach("$file:$n: line too long (" . length($line) . " > $limit columns)")
-			  if length($line) > $limit && $line !~ /^\|/;
+			  if length($line) > $limit && $line !~ /^\|/ && $file !~ m{/values/};
 		}
 	}
 }

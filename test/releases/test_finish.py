@@ -4,7 +4,6 @@ import re
 
 import psycopg
 import pytest
-
 from application import (
     FRAMEWORKS,
     LANGUAGES,

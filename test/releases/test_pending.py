@@ -4,7 +4,6 @@ import re
 
 import psycopg
 import pytest
-
 from application import outbox_errors, send_through_outbox
 from cluster import CURRENT, Cluster, wait_for
 

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import psycopg
 import pytest
-
 from cluster import CURRENT, HERE, Build, Cluster
 
 

@@ -43,7 +43,8 @@ sub receive
 		my $after = $l->{read}{$queue} // ($l->{after} || 'NULL');
 		push @{ $l->{payloads} }, $position;
 		my $events = JSON::PP->new->utf8->decode(
-			sql("SELECT coalesce(json_agg(e), '[]') FROM jobq.events($after, '$queue') e WHERE \"position\" <= $position"
+			sql("SELECT coalesce(json_agg(e), '[]') FROM jobq.events($after, '$queue') e
+				WHERE \"position\" <= $position"
 			));
 		push @{ $l->{events} }, map { +{ %$_, queue => $queue } } @$events;
 		$l->{read}{$queue} = $events->[-1]{position} if @$events;
