@@ -20,6 +20,7 @@
 #include "base/background_worker.h"
 #include "cache/installation.h"
 #include "hooks/commit.h"
+#include "hooks/outbox_receiver.h"
 #include "jobs/claims/rate.h"
 #include "jobs/event_buffer.h"
 #include "jobs/groups/group_action.h"
@@ -168,6 +169,8 @@ xact_callback(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		background_worker_reset_role();
+	else if (event == XACT_EVENT_PRE_COMMIT)
+		outbox_receiver_precommit();
 	handle_xact_event(event);
 	handler_run_set_committing(event == XACT_EVENT_PRE_COMMIT);
 }

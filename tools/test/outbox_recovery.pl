@@ -160,6 +160,17 @@ subtest 'failover to a synchronous standby that was added later' => sub {
 		q{SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type ~ 'logical'},
 		'the subscription waits for the standby');
 	is(managed($confirmed), 'f', 'it does not confirm the jobs');
+	my $waiter = q{SELECT pid FROM pg_stat_activity
+		WHERE wait_event = 'SyncRep' AND backend_type ~ 'logical'};
+	for my $interrupt ('pg_cancel_backend', 'pg_terminate_backend', 'restart')
+	{
+		my $pid = sql($waiter);
+		close_sessions();
+		$interrupt eq 'restart' ? $node->restart : sql("SELECT $interrupt($pid)");
+		becomes("SELECT EXISTS ($waiter AND pid <> $pid)", "after $interrupt, a new process waits");
+		is(sql('SELECT received_lsn IS NULL FROM pg_stat_subscription'),
+			't', 'it has not heard from the sender');
+	}
 	fail_over($standby);
 	all_arrive('all jobs arrive without a resend');
 	like(problems(), qr/^outbox_incomplete\|warning\|/, 'problems() only warns');
