@@ -47,6 +47,7 @@
 #include "utils/jsonb.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
+#include "utils/timeout.h"
 #include "utils/wait_event.h"
 #if PG_VERSION_NUM >= 160000
 #include "varatt.h"
@@ -372,6 +373,25 @@ backend_status_compat(int n)
 #else
 	return &pgstat_fetch_stat_local_beentry(n)->backendStatus;
 #endif
+}
+
+/* Return when statement_timeout or transaction_timeout will end this statement, or DT_NOEND. */
+static inline TimestampTz
+statement_deadline_compat(void)
+{
+	TimestampTz deadline = DT_NOEND;
+
+	if (get_timeout_active(STATEMENT_TIMEOUT))
+		deadline = get_timeout_finish_time(STATEMENT_TIMEOUT);
+#if PG_VERSION_NUM >= 170000
+	if (get_timeout_active(TRANSACTION_TIMEOUT))
+	{
+		TimestampTz finish = get_timeout_finish_time(TRANSACTION_TIMEOUT);
+
+		deadline = Min(deadline, finish);
+	}
+#endif
+	return deadline;
 }
 
 /* Return the wait event to show in pg_stat_activity while waiting for jobs. */

@@ -43,6 +43,7 @@
 #include "monitoring/reason.h"
 #include "shmem/claim_cursor.h"
 #include "shmem/group_joins.h"
+#include "shmem/stalled_commits.h"
 #include "store/store_group_use.h"
 
 PG_FUNCTION_INFO_V1(jobq_explain_job);
@@ -254,6 +255,28 @@ describe_unused_attempts(ExplainJobState *es)
 		add_reason(es, "attempts", "It has not started yet.");
 }
 
+/* Describe when an active job's lease expires, and what that means. */
+static void
+describe_lease(ExplainJobState *es)
+{
+	TimestampTz until = es->job->lease.lease_until;
+	TimestampTz since;
+	int pid;
+
+	if (until >= es->now)
+		add_reason(es, "lease", "Its lease expires at %s.", reason_format_time(until));
+	else if ((pid = stalled_commits_find(es->db, &since)) != 0)
+		add_reason(es, "stalled_commit",
+				   "Its lease expired at %s, but no job is reclaimed while a commit is stalled. The"
+				   " session with PID %d has been committing since %s; see jobq.problems().",
+				   reason_format_time(until), pid, reason_format_time(since));
+	else
+		add_reason(es, "lease",
+				   "Its lease expired at %s. The job will be reclaimed unless the worker finishes"
+				   " it first.",
+				   reason_format_time(until));
+}
+
 /* Describe the job's lease, its previous attempts, and what will happen to it next. */
 static void
 describe_details(ExplainJobState *es)
@@ -263,12 +286,7 @@ describe_details(ExplainJobState *es)
 	bool returned = describe_release_reason(es);
 
 	if (job->location == JOB_IN_LEASE)
-		add_reason(es, "lease",
-				   job->lease.lease_until >= es->now
-					   ? "Its lease expires at %s."
-					   : "Its lease expired at %s. The job will be reclaimed unless the worker"
-						 " finishes it first.",
-				   reason_format_time(job->lease.lease_until));
+		describe_lease(es);
 	else if (job->location == JOB_IN_DELAYED && get_int_column(es, JOB_ATTEMPT) == 0 && !returned &&
 			 !job->suspended)
 		describe_unused_attempts(es);

@@ -328,8 +328,27 @@ subtest 'a wait with an ID times out before statement_timeout' => sub {
 			NULL, 2)})
 	{
 		is(sql("SET statement_timeout = '3 s'; $wait"), '', 'the call returns no job');
+		is(sql("SET transaction_timeout = '3 s'; $wait"), '', 'so it does for transaction_timeout')
+		  if $node->pg_version >= 17;
 	}
 	sql(q{SELECT jobq.drop_queue('unhurried')});
+};
+
+subtest '_is_running() finds a statement by its tag, for any role' => sub {
+	my $tag = '/* 0123456789ab */ ';
+	my $session = JobqSession->new($node);
+	my $pid = $session->pid;
+	sql('CREATE ROLE asker; GRANT USAGE ON SCHEMA jobq TO asker');
+	$session->send("${tag}SELECT pg_sleep(3600)");
+	becomes("SET ROLE asker; SELECT jobq._is_running('$tag')", 'the statement is running');
+	is( sql("SELECT bool_or(jobq._is_running(t)) FROM unnest(ARRAY['', '/* 0123', '${tag}SELECT',
+			'/* 0123456789ac */ ', NULL]) t"),
+		'f',
+		'nothing but its whole tag matches');
+	sql("SELECT pg_cancel_backend($pid)");
+	$session->result;
+	becomes("SELECT NOT jobq._is_running('$tag')", 'it has ended');
+	$session->close;
 };
 
 subtest '_interrupt_wait() ends a wait by its ID' => sub {

@@ -40,6 +40,11 @@ subtest 'no lease expires while a commit waits for the standby' => sub {
 			'active', "round $round: the job keeps its lease");
 	}
 
+	like(
+		sql("SELECT message FROM jobq.explain_job($id) WHERE kind = 'stalled_commit'"),
+		qr/no job is reclaimed .* PID $pid /,
+		'explain_job() names the hold');
+
 	sql("SELECT pg_cancel_backend($pid)");
 	$stalled->result;
 	is(sql(q{SELECT count(*) FROM jobq.problems() WHERE kind = 'stalled_commit'}),

@@ -126,9 +126,12 @@ CREATE FUNCTION jobq._step(job_id bigint, token bigint, name text, result jsonb,
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_step_with_status';
 CREATE FUNCTION jobq._spawn(job_id bigint, token bigint, step text, jobs jsonb)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_spawn_with_status';
+CREATE FUNCTION jobq._is_running(tag text)
+	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_running';
 CALL jobq_internal.restrict_to_owner('jobq._step');
 CALL jobq_internal.restrict_to_owner('jobq._spawn');
-GRANT EXECUTE ON FUNCTION jobq._step, jobq._spawn TO PUBLIC;
+CALL jobq_internal.restrict_to_owner('jobq._is_running');
+GRANT EXECUTE ON FUNCTION jobq._step, jobq._spawn, jobq._is_running TO PUBLIC;
 
 CALL jobq_internal.extend_signature('jobq.release', $$
 	(job_id bigint, token bigint, delay interval DEFAULT '0',
@@ -1504,7 +1507,7 @@ COMMENT ON FUNCTION jobq._dequeue_any IS
   NULL for no limit). A small job may be counted as up to max_bytes / max_jobs.
 - group_batch_each: Overrides group_batch for each element of queues, unless NULL.
 - claim_id: A random, nonzero number for _undo_claim() and _interrupt_wait(), or NULL. With an ID,
-  the wait times out before statement_timeout can cancel it.
+  the wait times out before statement_timeout or transaction_timeout can end it.
 
 Returns NULL if there are no jobs, and otherwise a JSON array. Its first element is the time in
 milliseconds from statement start to the first job. Each further element is an array describing a
@@ -1519,6 +1522,15 @@ enqueued_at in Unix microseconds, the number of attempts that count toward the l
 
 A newline precedes each job, and a tab follows each comma between its fields. Neither character
 appears anywhere else.';
+
+COMMENT ON PROCEDURE jobq._wait IS
+'Internal: wait() for the client libraries. wait_id is a random, nonzero number for
+_interrupt_wait(), or NULL. With an ID, the wait times out before statement_timeout or
+transaction_timeout can end it.';
+
+COMMENT ON FUNCTION jobq._is_running IS
+'Internal: returns whether the server is working on a statement that starts with this tag, which is
+a comment with 12 hexadecimal digits. Unlike pg_stat_activity, it needs no privilege.';
 
 COMMENT ON FUNCTION jobq._step IS
 'Internal: step() for the client libraries. Returns `cancel` if the job has been cancelled, as
