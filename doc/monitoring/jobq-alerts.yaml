@@ -17,6 +17,13 @@ groups:
           severity: critical
         annotations:
           summary: Jobs are waiting too long
+      - alert: JobqNothingCompletes
+        expr: increase(jobq_queue_failed_total[10m]) + increase(jobq_queue_expired_total[10m]) > 4 and increase(jobq_queue_completed_total[10m]) == 0 and jobq_queue_paused == 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: Jobs keep failing or expiring, and none completes
       - alert: JobqDeadJobs
         expr: increase(jobq_queue_dead_total[15m]) > 0
         labels:
@@ -24,12 +31,12 @@ groups:
         annotations:
           summary: Jobs are failing permanently
       - alert: JobqMetricsMissing
-        expr: absent(jobq_enabled)
+        expr: absent(jobq_enabled) or (max_over_time(jobq_enabled[1d]) unless jobq_enabled)
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: The database isn't reporting metrics
+          summary: A database isn't reporting metrics
       - alert: JobqSlowStarts
         expr: histogram_quantile(0.99, rate(jobq_queue_wait_seconds_bucket[5m])) > 60
         for: 5m
