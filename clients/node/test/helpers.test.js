@@ -157,14 +157,19 @@ test("a handler's span is linked to the span that enqueued the job", async (t) =
 	t.after(() => api.trace.disable());
 	const job = defineJob('traced', { queue: await queue(t) });
 	const worker = new Worker(url, { queues: { [job.queue]: 1 }, logger: quiet });
+	const tenants = [];
 	worker.handle(job, (n) => {
+		tenants.push(api.propagation.getActiveBaggage()?.getEntry('tenant')?.value);
 		if (n === 2) throw new Error('no');
 	});
 	const waits = defineJob('waits', { queue: job.queue });
 	worker.handle(waits, (how, me) => (how === 'snooze' ? new Snooze('1 hour') : me.suspend('x')));
 	await waits.enqueueMany(db, ['snooze', 'suspend']);
 	const running = api.trace.getTracer('test').startActiveSpan('start', () => worker.run());
-	const ids = await api.trace.getTracer('test').startActiveSpan('request', async (span) => {
+	const baggage = api.propagation.createBaggage({ tenant: { value: 'acme' } });
+	const context = api.propagation.setBaggage(api.ROOT_CONTEXT, baggage);
+	const tracer = api.trace.getTracer('test');
+	const ids = await tracer.startActiveSpan('request', {}, context, async (span) => {
 		const sent = [
 			await job.enqueue(db, 1, { headers: { mine: 1 } }),
 			...(await job.enqueueMany(db, [2], { maxAttempts: 1 })),
@@ -178,14 +183,15 @@ test("a handler's span is linked to the span that enqueued the job", async (t) =
 	await running;
 	const spans = exporter.getFinishedSpans();
 	const request = spans.find((span) => span.name === 'request').spanContext();
-	const handled = spans.filter((span) => span.name === `${job.queue} traced`);
+	const handled = spans.filter((span) => span.attributes['jobq.job.name'] === 'traced');
+	assert.deepEqual(tenants, ['acme', 'acme']);
 	assert.deepEqual(
 		handled.map((span) => span.links[0].context.spanId),
 		[request.spanId, request.spanId],
 	);
 	assert.ok(handled.every((span) => span.parentSpanId === undefined));
 	const outcomes = spans
-		.filter((span) => span.name.startsWith(job.queue))
+		.filter((span) => span.name === `process ${job.queue}`)
 		.map(({ attributes, status }) => `${attributes['jobq.outcome']} ${status.code}`);
 	assert.deepEqual(outcomes.sort(), ['completed 0', 'failed 2', 'snoozed 0', 'suspended 0']);
 	assert.deepEqual(

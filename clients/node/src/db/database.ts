@@ -61,6 +61,7 @@ interface DriverError {
 	originalCode?: string;
 	cause?: DriverError;
 	driverError?: DriverError;
+	parent?: DriverError;
 	meta?: DriverError & { driverAdapterError?: DriverError };
 }
 
@@ -169,7 +170,8 @@ export function sqlstate(thrown: unknown): string {
 		error?.meta,
 		error?.meta?.driverAdapterError?.cause,
 		error?.cause,
-		error?.driverError,
+		error?.driverError, // TypeORM
+		error?.parent, // Sequelize
 	]) {
 		const found = inner && (inner.originalCode ?? sqlstate(inner));
 		if (found) return found;

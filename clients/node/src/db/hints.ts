@@ -11,12 +11,19 @@ interface DatabaseError {
 	errors?: DatabaseError[];
 	cause?: DatabaseError;
 	driverError?: DatabaseError;
+	parent?: DatabaseError;
 	meta?: { driverAdapterError?: DatabaseError };
 }
 
 const CONNECTION_HINT =
 	'Check that PostgreSQL is running, and that the database URL has the right ' +
 	'host, port, database, user and password.';
+
+const CERTIFICATE_HINT =
+	"Unlike libpq, pg verifies the server's certificate even with sslmode=require. Add " +
+	'sslrootcert=FILE to the URL, with the certificate of its authority, or use ' +
+	'sslmode=no-verify to encrypt without verifying.';
+const CERTIFICATE_ERRORS = /SELF_SIGNED_CERT|^UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)|CERT_ALTNAME/;
 
 // Hints for errors that PostgreSQL raises before any jobq code runs, by SQLSTATE.
 const SETUP_HINTS: Record<string, string> = {
@@ -32,7 +39,8 @@ const SETUP_HINTS: Record<string, string> = {
 
 function setupHint(error: DatabaseError): string | undefined {
 	// If a host has several addresses, Node.js reports an AggregateError.
-	const { syscall } = error.errors?.[0] ?? error;
+	const { syscall, code = '' } = error.errors?.[0] ?? error;
+	if (CERTIFICATE_ERRORS.test(code)) return CERTIFICATE_HINT;
 	if (syscall === 'connect' || syscall === 'getaddrinfo') return CONNECTION_HINT;
 	return SETUP_HINTS[error.originalCode ?? error.code ?? ''];
 }
@@ -41,7 +49,11 @@ function setupHint(error: DatabaseError): string | undefined {
 export function withHints(message: string, thrown: unknown): string {
 	const outer = (thrown ?? {}) as DatabaseError;
 	const error =
-		outer.meta?.driverAdapterError?.cause ?? outer.driverError ?? outer.cause ?? outer;
+		outer.meta?.driverAdapterError?.cause ??
+		outer.driverError ??
+		outer.parent ??
+		outer.cause ??
+		outer;
 	const hint = error.hint ?? (error.detail ? undefined : setupHint(error));
 	const line = (label: string, text?: string) =>
 		text && !message.includes(text) ? `\n${label}: ${text}` : '';

@@ -17,9 +17,10 @@ try {
 	// The package is not installed, so tracing is disabled.
 }
 
-// Returns headers that propagate the active trace, or undefined if there is none.
+// Returns headers that propagate the active trace and baggage, or undefined if there is neither.
 function traceHeaders() {
-	if (!api || !api.trace.getActiveSpan()) return undefined;
+	if (!api || !(api.trace.getActiveSpan() ?? api.propagation.getActiveBaggage()))
+		return undefined;
 	const headers = {};
 	api.propagation.inject(api.context.active(), headers);
 	return headers;
@@ -53,26 +54,29 @@ function isTracingEnabled({ trace }: typeof OpenTelemetry): boolean {
 	return !provider.getDelegateTracer || provider.getDelegateTracer('jobq') !== undefined;
 }
 
-// Runs a handler in a new span, linked to the span that enqueued the job. Only a run that fails,
-// times out or loses its lease is an error.
+// Runs a handler in a new span, linked to the span that enqueued the job, and with its baggage.
+// Only a run that fails, times out or loses its lease is an error.
 export function withJobSpan(job: Job, run: Lifecycle, work: () => unknown): unknown {
-	if (!api || !isTracingEnabled(api)) return work();
-	const producer =
-		job.headers &&
-		api.trace.getSpanContext(api.propagation.extract(api.ROOT_CONTEXT, job.headers));
+	if (!api || !(isTracingEnabled(api) || job.headers?.baggage)) return work();
+	const extracted = api.propagation.extract(api.ROOT_CONTEXT, job.headers ?? {});
+	const producer = api.trace.getSpanContext(extracted);
+	const context = api.trace.deleteSpan(extracted);
 	const options = {
 		kind: api.SpanKind.CONSUMER,
 		links: producer ? [{ context: producer }] : [],
 		attributes: {
 			'messaging.system': 'jobq',
+			'messaging.operation.name': 'process',
+			'messaging.operation.type': 'process',
 			'messaging.destination.name': job.queue,
 			'messaging.message.id': job.id,
+			'jobq.job.name': job.name ?? undefined,
 			'jobq.attempt': job.attempt,
 		},
 	};
 	return api.trace
 		.getTracer('jobq')
-		.startActiveSpan(`${job.queue} ${job.name}`, options, api.ROOT_CONTEXT, async (span) => {
+		.startActiveSpan(`process ${job.queue}`, options, context, async (span) => {
 			const endSpan = (failed: boolean, value: unknown) => {
 				const outcome = run.settle(failed, value);
 				span.setAttribute('jobq.outcome', outcome);

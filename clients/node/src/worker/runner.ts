@@ -28,7 +28,7 @@ import { PoolClosedError, runInTransaction } from './transaction';
 const LEASE_NOT_RENEWED = 'its lease could not be renewed in time';
 const MAX_IMMEDIATE_STARTS = 16; // claims up to this size start their jobs synchronously
 const MAX_SLOT_WAIT_MS = 200; // release prefetched jobs that have not started by then
-const SLOT_REST_MS = 100; // how long a slot stays unused after a pool error
+const SLOT_REST_MS = 10; // how long a slot stays unused after a pool error
 const POOL_LOG_INTERVAL_MS = 1000; // explain_job() shows the errors that we don't log
 const MAX_UNHANDLED_NAMES = 100; // limit on distinct unhandled job names to log
 export const MAX_TIMER_MS = 2 ** 31 - 1;

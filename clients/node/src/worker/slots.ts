@@ -13,6 +13,7 @@ const POOL_ERROR_TTL_MS = 30000; // longer than the server's delay for a job wit
 // health() reports it.
 const REST_AFTER_MS = 1000;
 const POOL_ERROR_AFTER_MS = 5000;
+const POOL_ERROR_JOBS = 10; // fewer failing jobs are no reason to report the worker unhealthy
 const MAX_LOGGED_QUEUES = 10;
 const MAX_QUEUE_NAMES = 1000; // the server's limit for one claim
 
@@ -89,7 +90,7 @@ export class QueueSlots<Run extends WaitingJob = WaitingJob> {
 	#crashUsesAttempt = false; // true of the latest job, so probably of the next ones too
 	#lastPause = 0; // 0 unless the last claim failed
 	#poolError: { message: string; at: number } | null = null;
-	#lastFailedJob: string | null = null; // null if the last job got its transaction
+	#failedJobs = new Set<string>(); // since the last transaction, up to POOL_ERROR_JOBS
 	#lastTransactionAt = -Infinity;
 
 	constructor(name: string, limit: number, maxPrefetch: number) {
@@ -141,7 +142,7 @@ export class QueueSlots<Run extends WaitingJob = WaitingJob> {
 
 	recordTransaction(): void {
 		this.#lastTransactionAt = performance.now();
-		this.#lastFailedJob = null;
+		if (this.#failedJobs.size > 0) this.#failedJobs.clear();
 		this.#poolError = null;
 	}
 
@@ -151,13 +152,13 @@ export class QueueSlots<Run extends WaitingJob = WaitingJob> {
 	// rest is short, because they could also be the jobs of one deleted tenant.
 	recordTransactionError(jobId: string, reason: string): boolean {
 		const now = performance.now();
-		const isStreak = this.#lastFailedJob !== null && this.#lastFailedJob !== jobId;
-		this.#lastFailedJob = jobId;
-		if (isStreak && now - this.#lastTransactionAt > POOL_ERROR_AFTER_MS) {
+		if (this.#failedJobs.size < POOL_ERROR_JOBS) this.#failedJobs.add(jobId);
+		const streak = this.#failedJobs.size;
+		if (streak === POOL_ERROR_JOBS && now - this.#lastTransactionAt > POOL_ERROR_AFTER_MS) {
 			const message = `cannot begin transactions for queue "${this.name}": ${reason}`;
 			this.#poolError = { message, at: now };
 		}
-		return isStreak && now - this.#lastTransactionAt > REST_AFTER_MS;
+		return streak > 1 && now - this.#lastTransactionAt > REST_AFTER_MS;
 	}
 
 	get #maxWaiting() {
