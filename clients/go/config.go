@@ -91,14 +91,15 @@ func (s *workerConfig) connConfig(ctx context.Context) (*pgx.ConnConfig, error) 
 	return config, nil
 }
 
-// withKeepalive wraps dial to send TCP keepalives after one idle second. This lets the worker
+// withKeepalive wraps dial to send a TCP keepalive for every idle second. This lets the worker
 // detect a dead connection quickly when a failover moves the IP address to another server.
 func withKeepalive(dial pgconn.DialFunc) pgconn.DialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
 		if tcp, ok := conn.(*net.TCPConn); ok && err == nil {
-			_ = tcp.SetKeepAlive(true)
-			_ = tcp.SetKeepAlivePeriod(time.Second)
+			_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{
+				Enable: true, Idle: time.Second, Interval: time.Second, Count: 10,
+			})
 		}
 		return conn, err
 	}

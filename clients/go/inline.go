@@ -21,7 +21,7 @@ const nextDueSQL = `SELECT coalesce(jobq._next_start(ARRAY(SELECT jsonb_array_el
 // inside it, as GORM does with a savepoint.
 func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error {
 	// Use a throwaway worker with the same handlers, so that the jobs leave no state behind in w.
-	in := &inlineRunner{ctx: ctx, db: tx, runner: NewWorker("", nil, Log(w.config.log)).runner}
+	in := &inlineRunner{ctx: ctx, db: tx, runner: NewWorker("", nil, Log(w.config.logBuffer.log)).runner}
 	in.runner.handlers = w.runner.handlers
 	names, _ := w.slots.list()
 	queues, _ := json.Marshal(names)

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	maxUnhandledNames = 100                    // maximum number of unknown job names to track and log
-	slotRest          = 100 * time.Millisecond // how long a slot stays unused after a pool error
-	poolLogInterval   = time.Second            // explain_job shows the errors that we don't log
+	maxUnhandledNames = 100                   // maximum number of unknown job names to track and log
+	slotRest          = 10 * time.Millisecond // how long a slot stays unused after a pool error
+	poolLogInterval   = time.Second           // explain_job shows the errors that we don't log
 )
 
 var errNotStarted = errors.New("the handler was never started")
@@ -38,6 +38,7 @@ type jobRunner struct {
 	unhandledNames map[string]bool // job names that have no handler
 	stuckQueues    []*queueSlots   // queues whose slots are all stuck
 	nextPoolLogAt  time.Time
+	heldLog        []func()         // see slotLog
 	busySlots      sync.WaitGroup   // slots in use
 	idleGoroutines chan *queueSlots // idle goroutines wait here for a slot
 }
@@ -136,6 +137,7 @@ func (r *jobRunner) runJobs(q *queueSlots) {
 		r.wakeup.capacityFreed(q)
 		for job != nil {
 			job = r.runJob(job)
+			r.writeHeldLog()
 		}
 	}
 	q.running--
@@ -166,6 +168,7 @@ func (r *jobRunner) runJob(job *Job) *Job {
 		if !returned { // the handler called runtime.Goexit, so hand the slot to a new goroutine
 			r.mu.Lock()
 			r.finish(job, nil, err)
+			r.writeHeldLog()
 			r.busySlots.Add(1)
 			go r.serveSlots(job.slots)
 		}
@@ -187,7 +190,7 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 	if job.isOver() && outcome != RunTimeout { // the server already knows
 		op.action = actionNone
 		if err != nil && outcome == RunCompleted && job.hasTx && !r.endsBySQL {
-			job.log(r.log.Error, "has committed, but its middleware then failed", "err", err)
+			job.log(r.slotLog(job).Error, "has committed, but its middleware then failed", "err", err)
 		}
 	} else {
 		op.job = job
@@ -351,11 +354,10 @@ func (r *jobRunner) logFailure(job *Job, fields ...any) {
 	if job.errorHint != "" && job.outcome == RunFailed {
 		message += ". " + job.errorHint
 	}
-	warn := func() { job.log(r.log.Warn, message, fields...) }
 	if r.endsBySQL {
-		job.outcomeOp.logFailure = warn
+		job.outcomeOp.logFailure = func() { job.log(r.log.Warn, message, fields...) }
 	} else {
-		warn()
+		job.log(r.slotLog(job).Warn, message, fields...)
 	}
 }
 

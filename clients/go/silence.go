@@ -20,11 +20,7 @@ const (
 	timeoutGrace = 100 * time.Millisecond
 )
 
-// A backend that waits for its client may be stuck on a dead connection, so it doesn't count.
-// Only the login role can see its statements, so undo any SET ROLE for this query.
-const isRunningSQL = `SELECT FROM pg_stat_activity WHERE starts_with(query, $1)
-	AND state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'
-	AND (SELECT set_config('role', 'none', true)) <> ''`
+const isRunningSQL = `SELECT WHERE jobq._is_running($1)`
 
 var (
 	errNoResponse   = errors.New("the server did not respond in time")

@@ -30,6 +30,7 @@ const (
 	// before Health reports it.
 	restAfter      = time.Second
 	poolErrorAfter = 5 * time.Second
+	poolErrorJobs  = 10 // fewer failing jobs are no reason to report the worker unhealthy
 )
 
 // slotManager tracks a worker's queues, and how many more jobs each of them can accept.
@@ -122,7 +123,7 @@ type queueSlots struct {
 	poolError         string // why jobs are failing to get their transactions
 	poolErrorAt       time.Time
 	lastTransactionAt time.Time
-	lastFailedJob     int64 // 0 if the last job got its transaction
+	failedJobs        []int64 // since the last transaction, up to poolErrorJobs
 
 	chunkSize        int                // jobs per slot, or 0 if the queue has no bulk handler
 	openChunks       map[*jobChunk]bool // chunks that hold a slot and are still filling
@@ -153,7 +154,7 @@ func (q *queueSlots) pause(now time.Time) {
 }
 
 func (q *queueSlots) recordTransaction() {
-	q.lastFailedJob, q.poolError, q.lastTransactionAt = 0, "", time.Now()
+	q.failedJobs, q.poolError, q.lastTransactionAt = nil, "", time.Now()
 }
 
 // recordTransactionError records that a job could not get its transaction, and reports whether its
@@ -162,13 +163,14 @@ func (q *queueSlots) recordTransaction() {
 // One job may be at fault itself, but if different jobs fail in a row, we suspect the pool. The
 // rest is short, because they could also be the jobs of one deleted tenant.
 func (q *queueSlots) recordTransactionError(jobID int64, reason string) bool {
-	isStreak := q.lastFailedJob != 0 && q.lastFailedJob != jobID
-	q.lastFailedJob = jobID
-	if isStreak && time.Since(q.lastTransactionAt) > poolErrorAfter {
+	if len(q.failedJobs) < poolErrorJobs && !slices.Contains(q.failedJobs, jobID) {
+		q.failedJobs = append(q.failedJobs, jobID)
+	}
+	if len(q.failedJobs) == poolErrorJobs && time.Since(q.lastTransactionAt) > poolErrorAfter {
 		q.poolError = fmt.Sprintf("cannot begin transactions for queue %q: %s", q.name, reason)
 		q.poolErrorAt = time.Now()
 	}
-	return isStreak && time.Since(q.lastTransactionAt) > restAfter
+	return len(q.failedJobs) > 1 && time.Since(q.lastTransactionAt) > restAfter
 }
 
 // maxWaiting returns how many claimed jobs may wait for a slot.

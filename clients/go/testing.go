@@ -75,7 +75,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	}
 
 	// A worker can only be run once, so use a clone with the same handlers.
-	log := errorCapturingLogger{w.config.log, make(chan error, 1)}
+	log := errorCapturingLogger{w.config.logBuffer.log, make(chan error, 1)}
 	clone := NewWorker(w.config.configSource, w.slots.concurrency(), Name(w.config.name), Log(log))
 	clone.runner.handlers, clone.runner.stopsWithoutTransaction = w.runner.handlers, true
 	var runErr error
@@ -113,6 +113,8 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 			return errors.New(strings.Join(append([]string{message}, health.Problems...), "; "))
 		}
 	}
+	clone.Stop() // a failure is logged only after it has been queued
+	<-done
 	select {
 	case err = <-log.firstErr:
 	default:

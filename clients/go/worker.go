@@ -98,7 +98,8 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 	if err := w.state.start(); err != nil {
 		return err
 	}
-	defer func() { w.state.recordExit(err) }()
+	flushLog := w.config.logBuffer.start()
+	defer func() { w.state.recordExit(err); flushLog() }()
 	if w.configErr != nil {
 		return w.configErr
 	}

@@ -15,7 +15,8 @@ type workerConfig struct {
 	configSource configFunc
 	name         string
 	version      string
-	log          Logger
+	log          Logger // doesn't block while the worker is running
+	logBuffer    *logBuffer
 	middleware   []JobMiddleware
 
 	stopAfter         time.Duration
@@ -47,7 +48,8 @@ func newWorkerConfig(source configFunc, options []WorkerOption) *workerConfig {
 	for _, apply := range options {
 		apply(s)
 	}
-	s.log = escapingLogger{s.log}
+	s.logBuffer = &logBuffer{log: escapingLogger{s.log}}
+	s.log = relayLogger{s.logBuffer.log, s.logBuffer.add}
 	if s.name == "" {
 		s.name = defaultWorkerName()
 	}

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode"
 
 	"jobq"
 )
@@ -195,6 +196,8 @@ func (e *httpTarget) run(
 		firstBytes([]byte(err.Error()), maxExcerptBytes)))}
 }
 
+const maxTraceBytes = 8192 // the W3C's limit for baggage
+
 func (e *httpTarget) requestHeaders(job *jobq.Job, metadata []metadataField) http.Header {
 	h := http.Header{
 		"Content-Type": {"application/json"},
@@ -203,15 +206,19 @@ func (e *httpTarget) requestHeaders(job *jobq.Job, metadata []metadataField) htt
 	for name, values := range e.headers {
 		h[name] = values
 	}
-	id, eventType, parent := strconv.FormatInt(job.ID, 10), job.Name, ""
+	id, eventType := strconv.FormatInt(job.ID, 10), job.Name
 	if eventType == "" {
 		eventType = "jobq.job"
 	}
-	if job.Header("traceparent", &parent); len(parent) > 512 {
-		parent = ""
+	// These are already encoded. We skip a value that would make the request invalid or too large.
+	for _, name := range []string{"traceparent", "tracestate", "baggage"} {
+		var value string
+		job.Header(name, &value)
+		if value != "" && len(value) <= maxTraceBytes && !strings.ContainsFunc(value, unicode.IsControl) {
+			h.Set(name, value)
+		}
 	}
 	for _, f := range append(metadata,
-		metadataField{"Traceparent", parent},
 		metadataField{"Ce-Specversion", "1.0"},
 		metadataField{"Ce-Id", id},
 		metadataField{"Ce-Source", "/jobq/" + job.Queue},

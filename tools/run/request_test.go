@@ -143,7 +143,7 @@ func TestRequestIncludesPayloadMetadataAndSignatures(t *testing.T) {
 	}{
 		{`, name => E'é +%\n', group_key => E'a\r\nB: c', headers => '{"traceparent": "00\nA: b"}'`, map[string]string{
 			"Jobq-Name": "%C3%A9%20%2B%25%0A", "Ce-Type": "%C3%A9%20%2B%25%0A", "Jobq-Group-Key": "a%0D%0AB:%20c",
-			"Jobq-Headers": `{%22traceparent%22:%20%2200\nA:%20b%22}`, "Traceparent": "00%0AA:%20b",
+			"Jobq-Headers": `{%22traceparent%22:%20%2200\nA:%20b%22}`, "Traceparent": "",
 			"Jobq-Queue": f.queue, "Jobq-Attempt": "1", "Jobq-Max-Attempts": "25", "X-Key": "a, b",
 		}},
 		{`, headers => jsonb_build_object('traceparent', '00-1', 'k', repeat('é', 2000))`, map[string]string{
@@ -151,6 +151,8 @@ func TestRequestIncludesPayloadMetadataAndSignatures(t *testing.T) {
 			"Jobq-Headers":   "{%22k%22:%20%22" + strings.Repeat("%C3%A9", 2000) + "%22,%20%22traceparent%22:%20%2200-1%22}",
 			"Ce-Specversion": "1.0", "Ce-Source": "/jobq/" + f.queue, "Content-Type": "application/json",
 		}},
+		{`, headers => '{"baggage": "a=b%20c+d,e=f", "tracestate": "v=1"}'`,
+			map[string]string{"Baggage": "a=b%20c+d,e=f", "Tracestate": "v=1"}},
 	} {
 		id := f.enqueue(`{"b":1.0,"a":"é<"}`, c.options)
 		f.drain("--url", server.URL, "--header", "X-Key: a, b", "--header", "Host: app")
