@@ -8,7 +8,7 @@
 #	                              followed by repeats.py
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
 #	libraries.sh --programs       only programs.py; --soak runs 20 times as many programs
-#	libraries.sh --stalls         only stalls.py; --stalls-sample runs three of its conditions
+#	libraries.sh --stalls         only the checks for stalls; --stalls-sample runs a few of them
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -111,12 +111,14 @@ part_sample()
 
 part_stalls()
 {
-	runner stalls.py node python threads go
+	runner alert_rules.py && runner stalls.py node python threads go || return 1
+	. clients/python/integration/celery/install.sh
+	runner celery_stalls.py "$celery_python"
 }
 
 part_stalls-sample()
 {
-	runner stalls.py --sample node python threads go
+	runner alert_rules.py && runner stalls.py --sample node python threads go
 }
 
 part_programs()

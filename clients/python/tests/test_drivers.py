@@ -8,15 +8,19 @@ import datetime
 import uuid
 
 import psycopg
+import psycopg2
 import pytest
 from conftest import DATABASE, until, working
 from drivers import TRANSACTIONS, of_asyncpg, of_psycopg_async, set_up_django, transact, with_driver
+from psycopg2.extras import RealDictCursor
 from sqlalchemy import NullPool, create_engine, text
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import sessionmaker
 
 import jobq
 from jobq._db import drivers
+from jobq._db.connection import Connection, ConnectionLost
+from jobq._db.url import UrlWithRole, connection_attempts
 from jobq.testing import enqueued, run_all
 
 URL = f"postgresql:///{DATABASE}"  # other parameters come from the PG* environment variables
@@ -48,6 +52,34 @@ def test_producer_calls_commit_or_roll_back_with_the_transaction(db, queue, jobs
     assert run(driver, lambda tx: jobq.close_batch(tx, batch)) is True
     run(driver, lambda tx: send.schedule(tx, "30 2 * * *", {"kind": "digest"}, name=queue))
     assert db.execute("SELECT jobq.unschedule(%s)", (queue,)).fetchone() == (True,)
+
+
+def test_enqueue_works_in_pipeline_mode_and_with_dict_cursors(db, queue, jobs):
+    @jobq.job(queue=queue)
+    def send(payload): ...
+
+    with db.pipeline():
+        ids = [send.enqueue(db, 1), *send.enqueue_many(db, [2])]
+    with contextlib.closing(psycopg2.connect(cursor_factory=RealDictCursor, dsn=URL)) as old, old:
+        ids.append(send.enqueue(old, 3))
+    assert jobs.column("job_id") == ids
+
+
+def test_own_connections_ask_each_server_whether_it_is_writable(monkeypatch):
+    attempts, must_be_writable = connection_attempts("postgresql://127.0.0.1:1,127.0.0.1:2", None)
+    assert [(a["port"], a["target_session_attrs"]) for a in attempts] == [
+        ("1", "any"),
+        ("2", "any"),
+    ]
+    assert must_be_writable
+    monkeypatch.setenv("PGOPTIONS", "-c default_transaction_read_only=on")
+    with pytest.raises(ConnectionLost, match="is read-only"):
+        Connection(URL, "a test").query("SELECT 1")
+
+
+def test_own_connections_can_switch_to_a_role():
+    with contextlib.closing(Connection(UrlWithRole(lambda: URL, "pg_monitor"), "a test")) as own:
+        assert own.query("SELECT current_user") == [("pg_monitor",)]
 
 
 @pytest.mark.filterwarnings("error::DeprecationWarning:jobq")

@@ -180,7 +180,7 @@ def test_run_all_honors_rate_limits_and_raises_handler_errors(db, queue):
 
 
 def test_tracing_links_job_spans_to_the_enqueueing_span(db, queue, jobs):
-    from opentelemetry import trace
+    from opentelemetry import baggage, context, trace
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
     from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -194,15 +194,18 @@ def test_tracing_links_job_spans_to_the_enqueueing_span(db, queue, jobs):
 
     @jobq.job(queue=queue, around_enqueue=[tracing.around_enqueue])
     async def send(payload, job):
+        tenants.append(baggage.get_baggage("tenant"))
         if payload == 2:
             await job.suspend("paid")
         if payload == 4:
             raise jobq.Discard
 
+    tenants, token = [], context.attach(baggage.set_baggage("tenant", "acme"))
     with trace.get_tracer("test").start_as_current_span("request") as request:
         send.enqueue(db, 1, headers={"own": "header"})
         send.enqueue_many(db, [2, 4])
         send.schedule(db, "0 0 30 1 *", 3, name=queue)
+    context.detach(token)
     assert db.execute(
         "SELECT headers FROM jobq.schedules WHERE queue = %s", [queue]
     ).fetchone() == (None,)
@@ -213,7 +216,8 @@ def test_tracing_links_job_spans_to_the_enqueueing_span(db, queue, jobs):
     assert headers[0]["own"] == "header"
     with working(send, around_job=[tracing.around_job]):
         assert jobs.states() == ["completed", "suspended", "dead"]
-    handled = [span for span in spans.get_finished_spans() if span.name == "send process"]
+    handled = [span for span in spans.get_finished_spans() if span.name == f"process {queue}"]
+    assert tenants == ["acme"] * 3
     linked = [span.links[0].context.span_id for span in handled]
     assert linked == [request.get_span_context().span_id] * 3
     is_ok = {span.attributes["jobq.outcome"]: span.status.is_ok for span in handled}

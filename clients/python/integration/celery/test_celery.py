@@ -282,6 +282,15 @@ app.worker_main(["--quiet", "worker", "-P", "solo", "-Q", "startup", "--without-
     assert (worker.returncode, refused) == ((0, False) if starts else (1, True)), worker.stderr
 
 
+@pytest.mark.versions
+def test_failover_urls_keep_their_libpq_options():
+    options = "?sslmode=prefer&application_name=failover"
+    urls = [f"jobq://shop@127.0.0.1:1/shop{options}", URL + options]
+    with Celery(broker=urls, set_as_current=False).connection_for_write() as connection:
+        connection.ensure_connection(max_retries=2, interval_start=0)
+        assert sql("SELECT 1 FROM pg_stat_activity WHERE application_name = 'failover'") == [(1,)]
+
+
 def test_beat_sends_periodic_tasks(start):
     beat = start("beat")
     until(lambda: len(marks("tick")) >= 2)

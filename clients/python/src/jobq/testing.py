@@ -16,8 +16,8 @@ import psycopg
 from . import _text
 from ._client.definition import Definition
 from ._db import drivers
-from ._db.connection import Url, conninfo
 from ._db.drivers import AsyncConnection
+from ._db.url import Url, conninfo
 from ._job.job import Job
 from ._job.middleware import build_chain
 from ._job.run import check_definition

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from opentelemetry import propagate, trace
+from opentelemetry import context, propagate, trace
 
 from ._job.job import Job
 from ._job.middleware import NewJob
@@ -16,7 +16,7 @@ _ERROR_OUTCOMES = ("failed", "timeout", "lost")
 
 
 def around_enqueue(jobs: list[NewJob]) -> Iterator[None]:
-    """Enqueue middleware that stores the current trace context in each job's headers.
+    """Enqueue middleware that stores the current trace context and baggage in each job's headers.
 
     Schedules are skipped, because they outlive the trace.
 
@@ -34,18 +34,31 @@ def around_enqueue(jobs: list[NewJob]) -> Iterator[None]:
 def around_job(job: Job) -> Iterator[None]:
     """Job middleware that runs the handler in a new span, linked to the span that enqueued it.
 
-    The span's `jobq.outcome` attribute is `job.outcome`. Only a run that fails, times out or loses
-    its lease is an error.
+    The handler also gets that span's baggage. The new span's `jobq.outcome` attribute is
+    `job.outcome`. Only a run that fails, times out or loses its lease is an error.
     """
+    extracted = propagate.extract(job.headers, context.get_current())
     producer = trace.get_current_span(propagate.extract(job.headers)).get_span_context()
+    token = context.attach(trace.set_span_in_context(trace.get_current_span(), extracted))
+    try:
+        yield from _in_span(job, producer)
+    finally:
+        context.detach(token)
+
+
+def _in_span(job: Job, producer: trace.SpanContext) -> Iterator[None]:
     with trace.get_tracer("jobq").start_as_current_span(
-        f"{job.name} process",
+        f"process {job.queue}",
         kind=trace.SpanKind.CONSUMER,
         links=[trace.Link(producer)] if producer.is_valid else [],
         attributes={
             "messaging.system": "jobq",
+            "messaging.operation.name": "process",
+            "messaging.operation.type": "process",
             "messaging.destination.name": job.queue,
             "messaging.message.id": str(job.id),
+            "jobq.job.name": job.name or "",
+            "jobq.attempt": job.attempt,
         },
         record_exception=False,
         set_status_on_exception=False,

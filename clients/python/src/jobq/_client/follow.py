@@ -12,8 +12,8 @@ from concurrent.futures import Future
 from typing import Any
 
 from .._checks import check_url
-from .._db.connection import Url
 from .._db.shared_query import Row, poll_shared
+from .._db.url import Url
 from .._db.values import to_sql_param
 
 PAGE_SIZE = 1000  # log lines per job and query

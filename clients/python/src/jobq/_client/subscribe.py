@@ -15,8 +15,8 @@ from concurrent.futures import Future
 from typing import Any, get_args
 
 from .._checks import check_url
-from .._db.connection import Url
 from .._db.shared_query import Row, poll_shared
+from .._db.url import Url
 from .._job.dropped_result import WithoutResult, guard_result
 from .._literals import EventName, QueueEvent
 

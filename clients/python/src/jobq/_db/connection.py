@@ -9,27 +9,22 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import hashlib
-import os
 import random
 import secrets
 import select
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Any
 
 import psycopg
-from psycopg.conninfo import conninfo_to_dict
 from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGconn, PGresult
 
-from .. import _text
 from .._log import log
 from ..errors import ServerError
 from .hints import CONNECTION_HINT, SETUP_HINTS
+from .url import Url, UrlWithRole, connection_attempts
 
-Url = str | Callable[[], str]
-"""A PostgreSQL connection URL or string, or a function that returns one for each connection."""
 Rows = list[tuple[str | None, ...]]
 
 _CONNECTION_BAD = int(ConnStatus.BAD)
@@ -56,32 +51,16 @@ _NEEDS_READ_COMMITTED = ("jobq._dequeue_any(", "jobq._wait(")
 # when connecting.
 _SESSION_CHANGED_SQLSTATES = ("26000", "42P05")
 
-# The URL and the PG* environment variables override these defaults. Frequent keepalives quickly
-# detect a dead connection after a failover moves the server's address.
-_CONNINFO_DEFAULTS = {
-    "connect_timeout": "5",
-    "target_session_attrs": "read-write",
-    "keepalives_idle": "1",
-    "keepalives_interval": "1",
-    "keepalives_count": "10",
-}
-_CONNINFO_ENV_VARS = {
-    "connect_timeout": "PGCONNECT_TIMEOUT",
-    "target_session_attrs": "PGTARGETSESSIONATTRS",
-}
-
 # Prefixes of the statements that run for every job. They take longer to parse and plan than to
 # execute, so we prepare them.
 _STATEMENTS_TO_PREPARE = ("SELECT jobq._", "SELECT * FROM (", "CALL ")
 
-_SESSION_INFO_SQL = b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
-# A backend that waits for its client may be stuck on a dead connection, so it doesn't count.
-# Only the login role can see its statements, so undo any SET ROLE for this query.
-_IS_RUNNING_SQL = (
-    "SELECT 1 FROM pg_stat_activity WHERE starts_with(query, $1)"
-    " AND state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'"
-    " AND (SELECT set_config('role', 'none', true)) <> ''"
+_SESSION_INFO_SQL = (
+    b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation'),"
+    b" current_setting('transaction_read_only')"
 )
+_SET_ROLE_SQL = b"SELECT set_config('role', $1, false)"
+_IS_RUNNING_SQL = "SELECT 1 WHERE jobq._is_running($1)"
 
 RESPONSE_TIMEOUT = 5.0  # a response is late after this many seconds of silence
 # How long to wait for a late response if the server can't be asked about it.
@@ -98,27 +77,6 @@ class ConnectionLost(Exception):
 
 class ConnectionDropped(ConnectionLost):
     """The other end closed a connection that had been working, as proxies do when it is idle."""
-
-
-def conninfo(url: Url) -> str:
-    """Returns the libpq connection string, calling `url` if it is a function."""
-    return _text.libpq_url(url() if callable(url) else url)
-
-
-def _parse_conninfo(text: str) -> dict[str, Any]:
-    """Parses a connection string without leaking the password in error messages.
-
-    Most libpq parse errors quote the password, which would end up in the log and the health check.
-    """
-    try:
-        return conninfo_to_dict(text)
-    except psycopg.ProgrammingError as error:
-        if "invalid URI query parameter" in str(error):
-            raise
-        raise ValueError(
-            "the database URL is malformed: use the form postgresql://user@host:port/dbname, and"
-            " percent-encode special characters in the password"
-        ) from None
 
 
 def _send_read_committed(
@@ -174,24 +132,30 @@ class Connection:
     def connected(self) -> bool:
         return self._connection is not None
 
-    def _open(self) -> psycopg.Connection:
+    def _connect(self) -> psycopg.Connection:
+        """Connects to the first suitable server, unless we have a spare connection."""
+        if self._spare is not None:
+            return self._start_session(self._spare, must_be_writable=False)
         try:
-            url_options = _parse_conninfo(conninfo(self._url))
-            options: dict[str, Any] = {
-                name: os.environ.get(_CONNINFO_ENV_VARS.get(name, ""), value)
-                for name, value in _CONNINFO_DEFAULTS.items()
-            }
-            if self._worker is not None:
-                options["fallback_application_name"] = f"jobq {self._worker}"
-            options |= url_options | {"client_encoding": "utf8"}
-            return psycopg.connect(autocommit=True, **options)
-        except psycopg.OperationalError as error:
+            attempts, must_be_writable = connection_attempts(self._url, self._worker)
+        except psycopg.OperationalError as error:  # the host name was not found
             raise ConnectionLost(f"{str(error).strip()}\nHINT: {CONNECTION_HINT}") from None
         except Exception as error:  # includes errors from the URL callback
             raise ConnectionLost(str(error).strip() or repr(error)) from None
+        problems, hint = [], ""
+        for options in attempts:
+            try:
+                connection = psycopg.connect(autocommit=True, **options)
+                return self._start_session(connection, must_be_writable)
+            except (psycopg.Error, ConnectionLost) as error:
+                problems.append(str(error).strip())
+                if isinstance(error, psycopg.OperationalError):
+                    hint = f"\nHINT: {CONNECTION_HINT}"
+        raise ConnectionLost("; ".join(problems) + hint)
 
-    def _connect(self) -> psycopg.Connection:
-        connection = self._spare or self._open()
+    def _start_session(
+        self, connection: psycopg.Connection, must_be_writable: bool
+    ) -> psycopg.Connection:
         self.behind_pooler = True  # assume a pooler until we have checked
         self._connection, self._spare = connection, None
         self._tag, self._is_watched = f"/* {secrets.token_hex(6)} */ ", False
@@ -199,7 +163,16 @@ class Connection:
         self._prepared_statements = {}
         try:
             self._start_statement(RESPONSE_TIMEOUT, connection.pgconn.send_query, _SESSION_INFO_SQL)
-            pid, isolation = self._wait_for_rows(self._read)[0]
+            pid, isolation, read_only = self._wait_for_rows(self._read)[0]
+            if must_be_writable and read_only == "on":
+                info = connection.info
+                raise self._close_with_error(
+                    f"the server at {info.host}, port {info.port} is read-only"
+                )
+            if isinstance(self._url, UrlWithRole):
+                send, role = connection.pgconn.send_query_params, self._url.role.encode()
+                self._start_statement(RESPONSE_TIMEOUT, send, _SET_ROLE_SQL, [role])
+                self._wait_for_rows(self._read)
             self.overrides_isolation = isolation in ("repeatable read", "serializable")
             # Most poolers report a fake backend PID to their clients.
             self.behind_pooler = self._pooler_detected or pid != str(connection.pgconn.backend_pid)

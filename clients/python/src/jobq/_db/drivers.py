@@ -114,7 +114,16 @@ def _tuple_cursor(db: Any) -> Any:
         from psycopg.rows import tuple_row
 
         return db.cursor(row_factory=tuple_row)
+    if hasattr(db, "get_dsn_parameters"):  # psycopg2
+        from psycopg2.extensions import cursor  # type: ignore[import-untyped]
+
+        return db.cursor(cursor_factory=cursor)
     return db.cursor()
+
+
+def _returns_rows(sql: str) -> bool:
+    """In psycopg's pipeline mode, the cursor doesn't know this until we fetch."""
+    return not sql.startswith(("SAVEPOINT", "RELEASE", "ROLLBACK", "SET"))
 
 
 def _with_hex_parameters(
@@ -151,7 +160,7 @@ async def _execute_async(db: Any, sql: str, values: Sequence[str | None]) -> Any
         return await db.fetch(format_placeholders(sql, "$#"), *values)
     async with _tuple_cursor(db) as cursor:
         await cursor.execute(format_placeholders(sql, "%s"), values)
-        return await cursor.fetchall() if cursor.description else []
+        return await cursor.fetchall() if _returns_rows(sql) else []
 
 
 def _execute_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
@@ -161,7 +170,7 @@ def _execute_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     check_connection(db)
     with _tuple_cursor(db) as cursor:
         cursor.execute(format_placeholders(sql, "%s"), values)
-        return cursor.fetchall() if cursor.description else []
+        return cursor.fetchall() if _returns_rows(sql) else []
 
 
 async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
@@ -178,7 +187,7 @@ async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
 
 def _fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
     if isinstance(db, Connection):  # our internal connection class
-        return db.query(format_placeholders(sql, "$#"), *values, timeout=30)
+        return db.query(format_placeholders(sql, "$#"), *values)
     try:
         try:
             return _decode_rows(_execute_sync(db, sql, values))

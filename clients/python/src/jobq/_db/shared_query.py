@@ -16,7 +16,8 @@ from typing import NamedTuple
 
 from .. import _text
 from ..errors import ServerError
-from .connection import Connection, ConnectionLost, Url
+from .connection import Connection, ConnectionLost
+from .url import Url
 
 POLL_INTERVAL = 0.1  # seconds between polls
 START_TIMEOUT = 30  # seconds to keep retrying a stream's first request

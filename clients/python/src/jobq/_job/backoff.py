@@ -53,11 +53,11 @@ def _call_backoff(backoff: Backoff, run: JobRun, error: BaseException, text: str
         return Fail(text, retry=False)
     except RetryIn as retry:
         return Fail(text, retry.delay)
-    except BaseException:  # even after SystemExit, the job's failure must be reported
-        run.log(
+    except BaseException as failure:  # even after SystemExit, the job's failure must be reported
+        run.log_after_outcome(
             logging.ERROR,
             "will use the queue's backoff because its backoff function failed",
-            exc_info=True,
+            exc_info=failure,
         )
         return Fail(text)
 

@@ -201,6 +201,7 @@ class JobRun(Lifecycle):
         "group_start_deadline",
         "has_predecessor",
         "headers",
+        "held_log",
         "id",
         "lease_duration",
         "lease_expires_at",
@@ -308,6 +309,8 @@ class JobRun(Lifecycle):
         self.awaiting_tx = False  # the handler can't start until it gets its transaction
         self.tx_error: BaseException | None = None  # raised while beginning the transaction
         self.released_without_tx = False
+        # Messages to write once the outcome is queued, or None if there is nothing to wait for.
+        self.held_log: tuple[Callable[[], None], ...] | None = None
         self.rests_slot = False  # the next job would probably not get its transaction either
         # Tells the worker that `awaiting_tx` or `finishing_in_tx` has changed. None in tests that
         # run jobs without a worker.
@@ -399,6 +402,19 @@ class JobRun(Lifecycle):
             "attempt": self.attempt,
         }
         log.log(level, "%s " + message, repr(self), *args, extra=fields, stacklevel=2, **options)
+
+    def log_after_outcome(self, level: int, message: str, *args: object, **options: Any) -> None:
+        """Like `log`, but waits until the job's outcome is queued, in case the logger blocks."""
+        write = functools.partial(self.log, level, message, *args, **options)
+        if (held := self.held_log) is None:
+            write()
+        else:
+            self.held_log = (*held, write)
+
+    def write_held_log(self) -> None:
+        held, self.held_log = self.held_log, None
+        for write in held or ():
+            write()
 
     def set_headers_and_steps(self, headers: Any, steps: Any) -> None:
         """Stores the optional fields from a claim. If either is unreadable, the job will fail."""
@@ -592,7 +608,9 @@ class JobRun(Lifecycle):
     def can_start(self, now: float) -> bool:
         """Whether the handler may start. Aborts the job if its lease or deadline has expired."""
         if self.abort_reason is None and now >= self.next_deadline():
-            self.log(logging.WARNING, "was not started because its lease or timeout expired")
+            self.log_after_outcome(
+                logging.WARNING, "was not started because its lease or timeout expired"
+            )
             self.abort("stop")
         return self.abort_reason is None
 

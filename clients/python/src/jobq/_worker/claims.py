@@ -22,10 +22,12 @@ from typing import NamedTuple
 
 from .. import _text
 from .._db import dequeue
-from .._db.connection import Connection, ConnectionLost, Url
+from .._db.connection import Connection, ConnectionLost
 from .._db.dequeue import CLAIM_WAIT, IDLE_WAIT, ClaimRow
+from .._db.url import Url
 from .._job.outcomes import RELEASE_UNHANDLED, Release
 from .._job.run import JobRun
+from .._log_buffer import buffered_log
 from ..errors import ServerError, Stuck
 from .failing_queues import pause_failing_queues
 from .handler_registry import Definitions, HandlerRegistry
@@ -155,6 +157,7 @@ class Claimer(threading.Thread):
 
     # Methods that run in the claims thread
 
+    @buffered_log()
     def run(self) -> None:
         while not self._closing:
             try:

@@ -62,7 +62,9 @@ def drop_result(run: JobRun, reason: str) -> str:
     """Logs that a result is dropped, and returns what to store. Raises Discard for a child job."""
     if run.is_child:
         raise _not_retried("child job", reason)
-    run.log(logging.ERROR, "completed, but its result could not be stored: %s", reason)
+    run.log_after_outcome(
+        logging.ERROR, "completed, but its result could not be stored: %s", reason
+    )
     storable = reason.encode("ascii", "backslashreplace")[:MAX_REASON_BYTES].decode()
     return _text.to_json({DROPPED_KEY: storable.replace("\0", "?")})
 

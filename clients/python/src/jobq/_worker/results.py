@@ -20,14 +20,16 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from .. import _text
-from .._db.connection import Connection, ConnectionLost, Rows, Url
+from .._db.connection import Connection, ConnectionLost, Rows
 from .._db.error_class import ErrorClass, classify_error
+from .._db.url import Url
 from .._job.actions import WAIT_ACTIONS, Action
 from .._job.backoff import log_invalid_retry_delay
 from .._job.error_text import join_truncated
 from .._job.outcomes import Complete, Fail, Release
 from .._job.run import JobRun
 from .._log import log
+from .._log_buffer import buffered_log
 from ..errors import Discard, ServerError, sqlstate
 from .job_result import DROPPED_WITHOUT_REASON, replace_rejected, replace_too_large
 from .operations import OUTCOME_ACTIONS, Operation, send_batch
@@ -200,7 +202,11 @@ class ResultWriter(threading.Thread):
 
     # Methods that run in the results thread
 
+    @buffered_log()
     def run(self) -> None:
+        self.send_until_closed()
+
+    def send_until_closed(self) -> None:
         while not self._closing or not self._pending.empty():
             self._send_round()
         if self._still_running:

@@ -373,7 +373,9 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
         error = usage_error.with_traceback(error.__traceback__)
     outcome = run.settle(error)
     if outcome == "completed":
-        run.log(logging.ERROR, "has committed, but its middleware then failed", exc_info=error)
+        run.log_after_outcome(
+            logging.ERROR, "has committed, but its middleware then failed", exc_info=error
+        )
         return COMMITTED
     if not run.needs_report:
         return None
@@ -400,7 +402,7 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
 def _failure_outcome(run: JobRun, error: BaseException, text: str | None = None) -> Fail:
     hint = run.error_hint if text is None else None
     text = text or run.definition.format_error(error) or error_text(error, hint)
-    run.log(
+    run.log_after_outcome(
         logging.WARNING,
         "failed on attempt %d of %d: %s%s",
         run.attempt,

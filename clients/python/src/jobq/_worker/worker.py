@@ -21,8 +21,8 @@ from typing import Any, Literal
 
 from .._checks import as_list, check_type, check_url, validate_keywords
 from .._client.definition import Definition
-from .._db.connection import Url
 from .._db.dequeue import MAX_QUEUE_NAMES
+from .._db.url import Url
 from .._job.middleware import JobMiddleware, build_chain
 from .._log import log
 from ..errors import Snooze

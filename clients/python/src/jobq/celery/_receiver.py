@@ -49,7 +49,7 @@ class AckWriter(ResultWriter):
         self._hand_over_lock = _threads.RLock()  # type: ignore[assignment]
         self._pending = _threads.simple_queue()
         self._abandoned = _threads.Event()  # type: ignore[assignment]
-        self.thread = _threads.start("jobq results", self.run)
+        self.thread = _threads.start("jobq results", self.send_until_closed)
 
     def on_lease_lost(self, run: JobRun) -> None:
         """Reports a lost lease only if the job is a task.

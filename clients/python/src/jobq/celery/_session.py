@@ -38,7 +38,7 @@ class Session(Connection):
                 self.close()
 
     def query(
-        self, sql: str, *values: str | None, wait: float = 0, timeout: float | None = 30
+        self, sql: str, *values: str | None, wait: float = 0, timeout: float | None = None
     ) -> Rows:
         if self.inherited_from_parent:
             # Just drop the parent's connection. psycopg won't close a socket inherited by a fork.

@@ -17,6 +17,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from .._log_buffer import buffered_log
+
 # A lock owned by an OS thread. Don't yield to another greenlet while holding it. We use this
 # undocumented name because gevent also affects what the original threading.RLock returns.
 RLock = _thread.RLock
@@ -68,9 +70,9 @@ def start(name: str, function: Callable[[], None]) -> threading.Thread:
             while not roots[0].dead and os.getpid() == owner:
                 time.sleep(0.001)
 
-    thread = threading.Thread(
-        target=in_pool if is_gevent_patched() else function, name=name, daemon=True
-    )
+    # Under gevent, the log buffer's thread would only be another greenlet in this one.
+    target = in_pool if is_gevent_patched() else buffered_log()(function)
+    thread = threading.Thread(target=target, name=name, daemon=True)
     thread.start()
     return thread
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import logging
 import os
 import re
@@ -87,9 +88,17 @@ def _conninfo(client: Any) -> str:
     password = client.password or None
     if "://" in (client.hostname or ""):
         return make_conninfo(re.sub(r"^\w+:", "postgresql:", client.hostname), password=password)
-    # When failing over between several URLs, kombu gives us the parsed components instead.
+    # The broker is configured without a URL, as with the broker_host setting.
     parts = {"host": client.hostname, "port": client.port, "user": client.userid}
     return make_conninfo(dbname=client.virtual_host.strip("/") or None, password=password, **parts)
+
+
+def _switch_url(client: Any, url: str) -> None:
+    """Fails over to another URL. kombu would parse it, and choke on any libpq options."""
+    is_ours = url.startswith("jobq://")
+    type(client).switch(client, "jobq://" if is_ours else url)
+    if is_ours:
+        client.hostname = url
 
 
 class Transport(virtual.Transport):
@@ -118,6 +127,7 @@ class Transport(virtual.Transport):
     def __init__(self, client: Any, **kwargs: Any) -> None:
         super().__init__(client, **kwargs)
         _options.check(client)
+        client.switch = functools.partial(_switch_url, client)
         self.queue_settings = QUEUE_DEFAULTS | client.transport_options.get("queue_settings", {})
         self.low_priority_first: bool | None = client.transport_options.get("low_priority_first")
         self.url = _conninfo(client)

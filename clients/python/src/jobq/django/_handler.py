@@ -23,6 +23,7 @@ from psycopg.pq import Conninfo
 from .._client.definition import Definition
 from .._client.manage_jobs import JobInfo, parse_job, with_checked_result
 from .._db.json import pack
+from .._db.url import Url, UrlWithRole
 from .._job.actions import Action
 from .._job.job import Job
 from .._job.outcomes import COMMITTED, Complete, NoHandler
@@ -40,16 +41,18 @@ from ._interface import TaskContext, normalize_json, signals
 _DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
 
 
-def database_url(database: str) -> str:
-    """Builds the connection string for the worker's own connections from the DATABASES setting."""
-    connection = connections[database]
+def database_url(database: str) -> Url:
+    """Returns the URL for the worker's own connections, from the DATABASES setting."""
+    url = functools.partial(_conninfo, database)
+    role = connections[database].settings_dict["OPTIONS"].get("assume_role")
+    return UrlWithRole(url, role) if role else url
+
+
+def _conninfo(database: str) -> str:
     # Filter out psycopg-specific arguments, which libpq doesn't accept.
     known = {option.keyword.decode() for option in Conninfo.get_defaults()}
-    params = {name: v for name, v in connection.get_connection_params().items() if name in known}
-    if role := connection.settings_dict["OPTIONS"].get("assume_role"):
-        role = role.replace("\\", "\\\\").replace(" ", "\\ ")
-        params["options"] = f"{params.get('options', '')} -c role={role}"
-    return make_conninfo(**params)
+    params = connections[database].get_connection_params()
+    return make_conninfo(**{name: value for name, value in params.items() if name in known})
 
 
 def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[Any]:

@@ -104,6 +104,7 @@ class _HandlerServer:
 
     def _run_jobs(self) -> None:
         while (run := self._runs.get()) is not None:
+            run.held_log = ()
             run_job = functools.partial(self._run_job, run)
             outcome = django_orm.call_isolated(run_job, run.definition.reuses_django_threads)
             _flush_stdio()
@@ -112,6 +113,7 @@ class _HandlerServer:
             ending = run.outcome, run.is_over
             run.end(run.outcome or "released")  # for tasks and threads that outlive the handler
             self._send("finished", outcome, outcome is COMMITTED, *ending, over_memory_limit)
+            run.write_held_log()
 
     def _run_job(self, run: JobRun) -> Outcome | None:
         async def in_loop() -> Outcome | None:
