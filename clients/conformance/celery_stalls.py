@@ -39,7 +39,8 @@ def checks(server, database, start):
         return database.run(query)[0][0]
 
     send = ("-c", "import shop; shop.work.delay()")
-    start("-m", "celery", "--quiet", "-A", "shop", "worker", "-P", "threads", "--without-mingle")
+    work = ("-m", "celery", "--quiet", "-A", "shop", "worker", "-P", "threads", "--without-mingle")
+    worker = start(*work)
     yield "Celery runs a task", start(*send).wait(START) == 0 and all_complete(1)
 
     database.run("ALTER SYSTEM SET synchronous_standby_names = absent")
@@ -58,8 +59,12 @@ def checks(server, database, start):
         waiting and not repeated,
     )
 
+    worker.terminate()
+    yield "commits hang: the Celery worker stops", worker.wait(2 * START) == 0
+
     database.run("ALTER SYSTEM RESET synchronous_standby_names")
     database.run("SELECT pg_reload_conf()")
+    start(*work)
     yield "commits hang: the Celery task runs once", sender.wait(START) == 0 and all_complete(2)
     yield "commits hang: the server does not crash under Celery", not server.crashes()
 

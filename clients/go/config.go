@@ -91,7 +91,7 @@ func (s *workerConfig) connConfig(ctx context.Context) (*pgx.ConnConfig, error) 
 	return config, nil
 }
 
-// withKeepalive wraps dial to send a TCP keepalive for every idle second. This lets the worker
+// withKeepalive wraps dial to send TCP keepalives every second while idle. This lets the worker
 // detect a dead connection quickly when a failover moves the IP address to another server.
 func withKeepalive(dial pgconn.DialFunc) pgconn.DialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {

@@ -171,6 +171,7 @@ func TestLogsEscapeWhatTheyCannotHold(t *testing.T) {
 	untilValue(t, "completed 1", state, name)
 	equal(t, "job log", value(t, "SELECT jsonb_agg(line)::text FROM jobq.job_log($1)", id),
 		`["a\\xff\\x00", ["\\u0000"]]`)
-	equal(t, "the worker warns, and escapes the job name",
-		log.has(`(a\nb\x1b\u0085\u2028) has a log line that is not stored in full: value[0]`), true)
+	until(t, "the worker warns, and escapes the job name", func() bool {
+		return log.has(`(a\nb\x1b\u0085\u2028) has a log line that is not stored in full: value[0]`)
+	})
 }

@@ -70,7 +70,8 @@ func TestHandlerOutcomesAreRecorded(t *testing.T) {
 	equal(t, "explain_job shows the snooze reason",
 		value(t, `SELECT bool_or(e::text ~ 'the shop is closed')
 		FROM jobq.jobs, jobq.explain_job(job_id) e WHERE queue = $1 AND state = 'delayed'`, name), true)
-	equal(t, "a failed attempt is logged", log.has("failed on attempt 1 of 2: no luck"), true)
+	until(t, "a failed attempt is logged",
+		func() bool { return log.has("failed on attempt 1 of 2: no luck") })
 	equal(t, "the failure log entry has the job's fields",
 		log.has("job_name do queue TestHandlerOutcomesAreRecorded attempt 1 err no luck"), true)
 	if _, err := kind.Enqueue(ctx, pool, "panic"); err != nil {

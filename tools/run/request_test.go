@@ -229,8 +229,11 @@ func TestUnreachableTargetPausesWorker(t *testing.T) {
 		// A child just forked by a parallel test can keep the port open briefly.
 		f.await("refused", func() string { return fmt.Sprint(net.Dial("tcp", address)) })
 	}
-	f.equal("number of pauses logged", strings.Count(f.read("log"), "is paused"), 2)
-	f.equal("number of resumes logged", strings.Count(f.read("log"), "has resumed"), 2)
+	f.await("2 pauses, 2 resumes", func() string {
+		log := f.read("log")
+		return fmt.Sprintf("%d pauses, %d resumes",
+			strings.Count(log, "is paused"), strings.Count(log, "has resumed"))
+	})
 }
 
 func TestForwardedPortWithNoBackendPausesWorker(t *testing.T) {

@@ -77,9 +77,13 @@ def test_own_connections_ask_each_server_whether_it_is_writable(monkeypatch):
         Connection(URL, "a test").query("SELECT 1")
 
 
-def test_own_connections_can_switch_to_a_role():
+@pytest.mark.parametrize("behind_pooler", [False, True])
+def test_own_connections_can_switch_to_a_role(behind_pooler):
     with contextlib.closing(Connection(UrlWithRole(lambda: URL, "pg_monitor"), "a test")) as own:
+        own._pooler_detected = behind_pooler
         assert own.query("SELECT current_user") == [("pg_monitor",)]
+        [(lasting_role,)] = own._connection.execute("SHOW role")
+        assert lasting_role == ("none" if behind_pooler else "pg_monitor")
 
 
 @pytest.mark.filterwarnings("error::DeprecationWarning:jobq")

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator
 import psycopg
 from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGconn, PGresult
+from psycopg.sql import Identifier
 
 from .._log import log
 from ..errors import ServerError
@@ -59,7 +60,6 @@ _SESSION_INFO_SQL = (
     b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation'),"
     b" current_setting('transaction_read_only')"
 )
-_SET_ROLE_SQL = b"SELECT set_config('role', $1, false)"
 _IS_RUNNING_SQL = "SELECT 1 WHERE jobq._is_running($1)"
 
 RESPONSE_TIMEOUT = 5.0  # a response is late after this many seconds of silence
@@ -80,7 +80,7 @@ class ConnectionDropped(ConnectionLost):
 
 
 def _send_read_committed(
-    pg: PGconn, tag: str, send: Callable[..., None], *arguments: object
+    pg: PGconn, tag: str, set_role: bytes | None, send: Callable[..., None], *arguments: object
 ) -> None:
     """Sends a statement in its own READ COMMITTED transaction, in one round trip.
 
@@ -88,6 +88,8 @@ def _send_read_committed(
     """
     pg.enter_pipeline_mode()
     pg.send_query_params(b"BEGIN ISOLATION LEVEL READ COMMITTED", None)
+    if set_role is not None:
+        pg.send_query_params(set_role, None)
     send(*arguments)
     pg.send_query_params(f"{tag}COMMIT".encode(), None)
     pg.pipeline_sync()
@@ -117,7 +119,10 @@ class Connection:
         self.failed_at = float("-inf")  # when last_error was last set
         # Behind a connection pooler, each transaction may run in a different server session.
         self.behind_pooler = False
-        self.overrides_isolation = False  # the session default is stricter than READ COMMITTED
+        # Each statement gets a transaction block, because the session default is stricter than
+        # READ COMMITTED, or to run `_set_role` first.
+        self.overrides_isolation = False
+        self._set_role: bytes | None = None
         # Whether the server should release our group leases as soon as this session disconnects.
         self.session_liveness = False
         # Returns whether a late statement that was sent at this time must make way for a heartbeat.
@@ -169,13 +174,11 @@ class Connection:
                 raise self._close_with_error(
                     f"the server at {info.host}, port {info.port} is read-only"
                 )
-            if isinstance(self._url, UrlWithRole):
-                send, role = connection.pgconn.send_query_params, self._url.role.encode()
-                self._start_statement(RESPONSE_TIMEOUT, send, _SET_ROLE_SQL, [role])
-                self._wait_for_rows(self._read)
             self.overrides_isolation = isolation in ("repeatable read", "serializable")
             # Most poolers report a fake backend PID to their clients.
             self.behind_pooler = self._pooler_detected or pid != str(connection.pgconn.backend_pid)
+            if isinstance(self._url, UrlWithRole):
+                self._assume_role(connection, self._url.role)
             # A pooler would leak this setting to its other clients.
             if self.session_liveness and self.behind_pooler:
                 log.warning(
@@ -191,6 +194,17 @@ class Connection:
         except ServerError as error:
             raise self._close_with_error(error) from None
         return connection
+
+    def _assume_role(self, connection: psycopg.Connection, role: str) -> None:
+        """Switches to the role. Behind a pooler, we have to do that in each transaction."""
+        name = Identifier(role).as_bytes(connection)
+        if self.behind_pooler:
+            self.overrides_isolation, self._set_role = True, b"SET LOCAL ROLE " + name
+        else:
+            self._start_statement(
+                RESPONSE_TIMEOUT, connection.pgconn.send_query, b"SET ROLE " + name
+            )
+            self._wait_for_rows(self._read)
 
     def close(self) -> None:
         for connection in filter(None, [self._connection, self._spare]):
@@ -232,7 +246,14 @@ class Connection:
         self.may_have_committed = True
         if self.overrides_isolation:
             self._start_statement(
-                timeout, _send_read_committed, pg, self._tag, send, statement, encoded
+                timeout,
+                _send_read_committed,
+                pg,
+                self._tag,
+                self._set_role,
+                send,
+                statement,
+                encoded,
             )
         else:
             self._start_statement(timeout, send, statement, encoded)

@@ -484,16 +484,16 @@ class Worker:
         await self._wait_until(lambda: only_stuck_jobs_remain() or self._grace_expired())
         await self._wait_until(only_stuck_jobs_remain, ABORT_GRACE)
         running = [run for run in self._slots.running() if not run.is_over]
+        results.close(running)
         for run in running:
             run.log(
                 logging.ERROR,
                 "did not stop before shutdown and will run again in %.0f s",
                 run.lease_duration,
             )
-        # Wait for outcomes to be recorded, or finished jobs would run again.
-        results.close(running)
         if self._processes is not None:
             self._processes.close()
+        # Wait for outcomes to be recorded, or finished jobs would run again.
         await self._wait_until(lambda: not results.is_alive(), 3 if running else 1)
         await self._wait_until(lambda: not results.is_alive() or overdue())
         await self._wait_until(lambda: claimer.lost_claims.is_empty() or overdue())

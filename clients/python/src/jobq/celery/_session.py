@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import threading
 
 from psycopg.conninfo import make_conninfo
@@ -16,11 +17,17 @@ def with_application_name(url: str, purpose: str) -> str:
     return make_conninfo(url, fallback_application_name=f"jobq celery {purpose}")
 
 
+def _worker_is_stopping() -> bool:
+    state = sys.modules.get("celery.worker.state")
+    return state is not None and (state.should_stop, state.should_terminate) != (None, None)
+
+
 class Session(Connection):
     """A connection that raises all transient errors as `ConnectionLost`, so kombu retries them."""
 
     def __init__(self, url: str) -> None:
         super().__init__(with_application_name(url, "messages"), "messages")
+        self.is_closing = _worker_is_stopping  # a stalled commit must not hold up its shutdown
         self._pid = os.getpid()
         self._lock = threading.RLock()
         # Caches whether each Django database, keyed by (alias, name), is the broker's database.

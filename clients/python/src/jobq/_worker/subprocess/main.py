@@ -112,8 +112,11 @@ class _HandlerServer:
             self._current_run = None
             ending = run.outcome, run.is_over
             run.end(run.outcome or "released")  # for tasks and threads that outlive the handler
-            self._send("finished", outcome, outcome is COMMITTED, *ending, over_memory_limit)
+            logs = bool(run.held_log)
+            self._send("finished", outcome, outcome is COMMITTED, *ending, over_memory_limit, logs)
             run.write_held_log()
+            if logs:
+                self._send("logged")
 
     def _run_job(self, run: JobRun) -> Outcome | None:
         async def in_loop() -> Outcome | None:

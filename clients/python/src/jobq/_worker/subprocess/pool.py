@@ -66,6 +66,7 @@ class _HandlerProcess:
             )
         self.is_idle = False
         self.over_memory_limit = False
+        self.is_logging = False  # it has reported an outcome, and is now logging it
         self.retired = threading.Event()  # set when the process should be shut down
         self._send_lock = threading.Lock()
 
@@ -139,12 +140,12 @@ class _HandlerProcess:
                     run.set_finishing_in_tx(finishing)
                 case ("lease_lost",):
                     run.mark_lost()
-                case ("finished", report, committed, outcome, is_over, over_memory_limit):
+                case ("finished", report, committed, outcome, is_over, over_memory_limit, logs):
                     if is_over:
                         run.commit(outcome)
                     elif not run.is_over:
                         run.outcome = outcome
-                    self.over_memory_limit = over_memory_limit
+                    self.over_memory_limit, self.is_logging = over_memory_limit, logs
                     return COMMITTED if committed else report
 
 
@@ -256,11 +257,23 @@ class ProcessPool:
             )
         except Exception as error:  # e.g. the payload is too deeply nested to pickle
             outcome = outcome_from_error(run, error)
+        if process.is_logging:  # that can block, so queue the outcome first
+            run.held_log = (*(run.held_log or ()), functools.partial(self._release, process))
+        else:
+            self._release(process)
+        return outcome
+
+    def _release(self, process: _HandlerProcess) -> None:
+        """Makes a child available again once it has logged its job, or replaces it."""
+        try:
+            while process.is_logging:
+                process.is_logging = process.receive() != ("logged",)
+        except (EOFError, OSError):
+            process.is_idle = False
         if process.is_idle and not process.over_memory_limit:
             self._idle.put(process)
         else:
             self._replace(process)
-        return outcome
 
     def _acquire(self) -> _HandlerProcess | None:
         """Returns an idle child, or None if the last one died after we claimed the job."""
