@@ -113,7 +113,7 @@ part_stalls()
 {
 	runner alert_rules.py && runner stalls.py node python threads go || return 1
 	. clients/python/integration/celery/install.sh
-	runner celery_stalls.py "$celery_python"
+	PYTHONSAFEPATH='' runner celery_stalls.py "$celery_python"
 }
 
 part_stalls-sample()

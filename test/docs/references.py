@@ -21,7 +21,7 @@ PUBLIC_SQL_NAMES = """SELECT proname FROM pg_proc WHERE pronamespace = 'jobq'::r
 LIBRARY_EXPORTS = {
     "clients/node/src/api.ts": r"(\w+)(?=,| })",
     "clients/python/src/jobq/__init__.py": r'"(\w+)"',
-    "clients/go/*.go": r"^(?:func |type |var |const |\t(?=Err|\w+ +\w+ = ))([A-Z]\w*)",
+    "clients/go/*.go": r"^(?:func |type |var |const |\t(?=Err|\w+ +[\w.]+ = ))([A-Z]\w*)",
 }
 
 

@@ -143,8 +143,6 @@ class Connection:
             return self._start_session(self._spare, must_be_writable=False)
         try:
             attempts, must_be_writable = connection_attempts(self._url, self._worker)
-        except psycopg.OperationalError as error:  # the host name was not found
-            raise ConnectionLost(f"{str(error).strip()}\nHINT: {CONNECTION_HINT}") from None
         except Exception as error:  # includes errors from the URL callback
             raise ConnectionLost(str(error).strip() or repr(error)) from None
         problems, hint = [], ""

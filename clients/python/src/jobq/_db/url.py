@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import os
-from collections.abc import Callable
+import random
+import socket
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import psycopg
-from psycopg.conninfo import conninfo_attempts, conninfo_to_dict
+from psycopg.conninfo import conninfo_to_dict
 
 from .. import _text
 
@@ -62,7 +65,33 @@ def connection_attempts(url: Url, worker: str | None) -> tuple[list[Any], bool]:
     has_service = "service" in options or "PGSERVICE" in os.environ  # only libpq knows its hosts
     if has_service or options["target_session_attrs"] not in ("read-write", "primary"):
         return [options], False
-    return conninfo_attempts(options | {"target_session_attrs": "any"}), True
+    attempts = [
+        options | address | {"target_session_attrs": "any"} for address in _addresses(options)
+    ]
+    if _option(options, "load_balance_hosts") == "random":
+        random.shuffle(attempts)
+    return attempts, True
+
+
+def _option(options: dict[str, Any], name: str) -> str:
+    return str(options.get(name, os.environ.get("PG" + name.replace("_", "").upper(), "")))
+
+
+def _addresses(options: dict[str, Any]) -> Iterator[dict[str, str]]:
+    """Expands the lists of hosts and ports, and then each host name, as libpq does."""
+    hosts, ips, ports = (_option(options, name).split(",") for name in ("host", "hostaddr", "port"))
+    if len(ports) == 1:
+        ports *= max(len(hosts), len(ips))
+    for host, ip, port in itertools.zip_longest(hosts, ips, ports, fillvalue=""):
+        for resolved in [ip] if ip or not host or host[0] in "/@" else _resolve(host):
+            yield {"host": host, "hostaddr": resolved, "port": port}
+
+
+def _resolve(host: str) -> list[str]:
+    try:
+        return [str(info[4][0]) for info in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
+    except OSError:
+        return [""]  # the attempt to connect will report it
 
 
 def _parse_conninfo(text: str) -> dict[str, Any]:
