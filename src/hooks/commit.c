@@ -169,8 +169,7 @@ xact_callback(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		background_worker_reset_role();
-	else if (event == XACT_EVENT_PRE_COMMIT)
-		outbox_receiver_precommit();
+	outbox_receiver_at_xact_event(event);
 	handle_xact_event(event);
 	handler_run_set_committing(event == XACT_EVENT_PRE_COMMIT);
 }

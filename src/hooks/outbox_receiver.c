@@ -14,7 +14,6 @@
 
 #include <signal.h>
 
-#include "access/xact.h"
 #include "access/xlog.h"
 #include "miscadmin.h"
 #include "nodes/value.h"
@@ -46,23 +45,34 @@ wait_for_standby(void)
 }
 
 /*
- * Call this before each commit. It acts once per subscription process, in the transaction that
- * reads the subscription, which is before the process connects to the sender.
+ * Call this for each transaction event. A subscription's process first commits after it has read
+ * the subscription, which is before it connects to the sender.
  */
 void
-outbox_receiver_precommit(void)
+outbox_receiver_at_xact_event(XactEvent event)
 {
-	static bool has_started = false;
+	static bool has_waited = false;
+	static bool exits_if_cancelled = false;
 
-	if (MySubscription == NULL || has_started)
+	if (MySubscription == NULL || (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_COMMIT))
 		return;
-	has_started = true;
+	if (event == XACT_EVENT_COMMIT)
+	{
+		if (exits_if_cancelled)
+			pqsignal(SIGINT, StatementCancelHandler);
+		exits_if_cancelled = false;
+		return;
+	}
 	if (!list_member(MySubscription->publications, makeString("jobq_outbox")))
 		return;
 	/*
-	 * A cancel request would end any wait for the standby, and let the process go on. Exit instead,
+	 * A cancel request would end the wait for the standby, and let the process go on. Exit instead,
 	 * as the process does if it is cancelled at any other time.
 	 */
 	pqsignal(SIGINT, die);
-	wait_for_standby();
+	exits_if_cancelled = true;
+	CHECK_FOR_INTERRUPTS();
+	if (!has_waited)
+		wait_for_standby();
+	has_waited = true;
 }

@@ -2,6 +2,8 @@
 #ifndef JOBQ_OUTBOX_RECEIVER_H
 #define JOBQ_OUTBOX_RECEIVER_H
 
-extern void outbox_receiver_precommit(void);
+#include "access/xact.h"
+
+extern void outbox_receiver_at_xact_event(XactEvent event);
 
 #endif /* JOBQ_OUTBOX_RECEIVER_H */

@@ -9,7 +9,7 @@ ALL_FAILURES = {"cursors": {"mail": None}, "since": 0, "until": 2**32, "step": 3
 
 
 def test_failure_filters_narrow_the_results_and_survive_a_reload(web, open_page):
-    web.queue("mail")
+    web.queue("mail", ", keep_dead => '30 days'")
     web.queue("private", manage=None)
     add_dead_jobs(web, 4, "SMTP timeout\n    at deliver (smtp.js)", "send")
     add_dead_jobs(web, 2, "<img src=x onerror=alert(1)> password=hunter2", "send")
