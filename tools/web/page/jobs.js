@@ -305,7 +305,8 @@ function footer(q, state, values, { at, jobs }) {
 					? `${formatNumber(found)} of ${pluralize(q[state], `${state} job`)}`
 					: pluralize(found, state === 'all' ? 'job' : `${state} job`) +
 							(last?.next || values.start_after ? ' on this page' : ''),
-				kept ? `, ${order}. They are kept for ${formatDuration(kept)}. ` : '. ',
+				kept || state === 'dead' ? `, ${order}. ` : '. ',
+				kept ? `They are kept for ${formatDuration(kept)}. ` : '',
 				last?.next &&
 					!last.id &&
 					last.enqueued_at && [
