@@ -41,14 +41,14 @@ from ._interface import TaskContext, normalize_json, signals
 _DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
 
 
-def database_url(database: str) -> Url:
+def worker_url(database: str) -> Url:
     """Returns the URL for the worker's own connections, from the DATABASES setting."""
-    url = functools.partial(_conninfo, database)
+    url = functools.partial(database_url, database)
     role = connections[database].settings_dict["OPTIONS"].get("assume_role")
     return UrlWithRole(url, role) if role else url
 
 
-def _conninfo(database: str) -> str:
+def database_url(database: str) -> str:
     # Filter out psycopg-specific arguments, which libpq doesn't accept.
     known = {option.keyword.decode() for option in Conninfo.get_defaults()}
     params = connections[database].get_connection_params()
