@@ -33,7 +33,7 @@ const (
 // A claim blocks on the server until a job arrives, and it leaves out the queues that are full. If
 // one of those gets a free slot meanwhile, the worker's other connection interrupts the wait.
 //
-// doc/internals/claim-loop.md describes the design, which all three libraries share.
+// clients/claim-loop.md describes the design, which all three libraries share.
 type claimer struct {
 	*workerConfig
 	mu      *sync.Mutex

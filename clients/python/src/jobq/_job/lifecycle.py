@@ -1,6 +1,6 @@
 """The lifecycle of one run of a job: its state, its abort, its running steps and how it ended.
 
-doc/internals/run-lifecycle.md has the table of states that this file implements. Workers, child
+clients/run-lifecycle.md has the table of states that this file implements. Workers, child
 processes and the test helpers all use it, so that a handler behaves the same in each.
 
 Steps and waits are coroutines, so that sync and async handlers can share them. For a sync handler,

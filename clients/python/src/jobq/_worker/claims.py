@@ -6,7 +6,7 @@ blocks the event loop or the other connection commits slowly.
 A claim blocks on the server until a job arrives, and it leaves out the queues that are full. If one
 of those gets a free slot meanwhile, the worker's other connection interrupts the wait.
 
-doc/internals/claim-loop.md describes the design, which all three libraries share.
+clients/claim-loop.md describes the design, which all three libraries share.
 """
 
 from __future__ import annotations
