@@ -36,7 +36,10 @@
 #include "jobs/transition.h"
 #include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_lease.h"
+#include "store/store_lease_lock.h"
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 

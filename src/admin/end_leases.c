@@ -18,6 +18,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/claims/expired_lease.h"
+#include "store/store_lease.h"
 #include "transaction/xact.h"
 
 #define MAX_LEASES_PER_CALL 1000

@@ -27,6 +27,7 @@
 #include "jobs/claims/cool_down.h"
 #include "jobs/groups/group_backlog.h"
 #include "jobs/groups/group_lease.h"
+#include "store/store_group.h"
 #include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 

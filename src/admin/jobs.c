@@ -42,7 +42,11 @@
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_finished.h"
+#include "store/store_job.h"
+#include "store/store_lease.h"
 #include "transaction/xact.h"
 
 /* Per-call working state. Tables are opened on first use and closed by job_admin_end(). */

@@ -21,7 +21,11 @@
 #include "jobs/transition.h"
 #include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
+#include "store/store_failure.h"
+#include "store/store_group.h"
 #include "store/store_queue.h"
+#include "store/store_ticket.h"
+#include "store/store_unique.h"
 #include "transaction/xact.h"
 
 /* Which job states to purge. */

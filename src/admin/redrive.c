@@ -42,7 +42,9 @@
 #include "jobs/workflows/outcome.h"
 #include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
+#include "store/error_kind.h"
 #include "store/store.h"
+#include "store/store_failure.h"
 #include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 

@@ -3,7 +3,7 @@
 #define JOBQ_REDRIVE_H
 
 #include "cache/queue_cache.h"
-#include "store/store.h"
+#include "store/store_group.h"
 
 extern bool redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked);
 extern void redrive_jobs(const int64 *ids, const char **statuses, int n);

@@ -30,6 +30,8 @@
 #include "cache/spi.h"
 #include "jobs/claims/drained_worker.h"
 #include "store/store.h"
+#include "store/store_lease.h"
+#include "store/store_lease_lock.h"
 #include "transaction/scheduler_request.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"

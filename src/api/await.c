@@ -30,6 +30,11 @@
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/outcome.h"
 #include "jobs/workflows/step.h"
+#include "store/job_outcome.h"
+#include "store/store_job.h"
+#include "store/store_lease.h"
+#include "store/store_lease_lock.h"
+#include "store/store_outcome.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_await);

@@ -20,6 +20,7 @@
 #include "jobs/claims/suspect.h"
 #include "jobs/groups/group_lease.h"
 #include "jobs/test_transaction.h"
+#include "store/store_ticket.h"
 #include "transaction/xact.h"
 
 /*

@@ -30,6 +30,10 @@
 #include "jobs/workflows/outcome.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_finished.h"
+#include "store/store_outcome.h"
+#include "store/store_ticket.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_close_batch);

@@ -5,7 +5,8 @@
 #include "fmgr.h"
 
 #include "cache/queue_cache.h"
-#include "store/store.h"
+#include "store/job_outcome.h"
+#include "store/store_dependency.h"
 
 /* Dependencies and batch membership for the jobs being enqueued. */
 typedef struct DependencySpec

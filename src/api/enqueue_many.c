@@ -42,6 +42,8 @@
 #include "jobs/unique_key.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
+#include "store/store_group.h"
+#include "store/store_unique.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_enqueue_many);

@@ -31,6 +31,10 @@
 #include "jobs/waiting_job.h"
 #include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
+#include "store/job_outcome.h"
+#include "store/store_failure.h"
+#include "store/store_outcome.h"
+#include "store/store_unique.h"
 #include "transaction/xact.h"
 
 /* Working state for enqueue_unique(). */

@@ -13,6 +13,8 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_unique.h"
 
 static int64
 find_job_by_key(JobqTable table_id, int index, Snapshot snapshot, const QueueInfo *queue,

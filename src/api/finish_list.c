@@ -40,6 +40,9 @@
 #include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "jobs/workflows/step.h"
+#include "store/job_outcome.h"
+#include "store/store_finished.h"
+#include "store/store_lease.h"
 #include "transaction/xact.h"
 
 /*

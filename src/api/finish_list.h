@@ -5,6 +5,7 @@
 #include "datatype/timestamp.h"
 
 #include "jobs/claims/lease.h"
+#include "store/store_job.h"
 
 typedef enum FinishAction
 {

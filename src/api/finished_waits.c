@@ -20,6 +20,9 @@
 #include "cache/installation.h"
 #include "jobs/workflows/outcome.h"
 #include "jobs/workflows/signal.h"
+#include "store/job_outcome.h"
+#include "store/store_entry_scan.h"
+#include "store/store_outcome.h"
 #include "store/store_step.h"
 
 PG_FUNCTION_INFO_V1(jobq_finished_waits);

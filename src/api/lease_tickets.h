@@ -4,6 +4,7 @@
 
 #include "api/delivery.h"
 #include "jobs/claims/claim.h"
+#include "store/store_ticket.h"
 
 extern int lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, DeliveryWriter *out);
 

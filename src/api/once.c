@@ -32,7 +32,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
-#include "store/store.h"
+#include "store/store_once.h"
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 

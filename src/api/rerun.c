@@ -19,7 +19,10 @@
 #include "base/args.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_finished.h"
 
 PG_FUNCTION_INFO_V1(jobq_rerun);
 

@@ -27,6 +27,9 @@
 #include "base/jsonb_push.h"
 #include "base/limits.h"
 #include "jobs/workflows/step.h"
+#include "store/store_lease.h"
+#include "store/store_lease_lock.h"
+#include "store/store_outcome.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_spawn);

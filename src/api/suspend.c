@@ -36,6 +36,13 @@
 #include "jobs/waiting_job.h"
 #include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
+#include "store/job_outcome.h"
+#include "store/store_entry_scan.h"
+#include "store/store_finished.h"
+#include "store/store_group.h"
+#include "store/store_lease.h"
+#include "store/store_lease_lock.h"
+#include "store/store_ticket.h"
 #include "transaction/xact.h"
 
 /* How long to delay a job when its inbox is locked and we can't safely wait for the lock. */

@@ -23,7 +23,14 @@
 #include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_finished.h"
+#include "store/store_group.h"
+#include "store/store_lease.h"
+#include "store/store_outcome.h"
+#include "store/store_ticket.h"
 
 PG_FUNCTION_INFO_V1(jobq_wait_job);
 

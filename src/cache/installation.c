@@ -50,7 +50,7 @@
 typedef struct TableAndIndexNames
 {
 	const char *name;
-	const char *indexes[MAX_INDEXES]; /* order must match the index numbers in store.h */
+	const char *indexes[MAX_INDEXES]; /* order must match the index numbers in columns.h */
 } TableAndIndexNames;
 
 static const TableAndIndexNames table_names[TABLE_HISTORY] = {

@@ -32,6 +32,13 @@
 #include "jobs/waiting_job.h"
 #include "jobs/workflows/dependency.h"
 #include "shmem/executor_slots.h"
+#include "store/job_outcome.h"
+#include "store/store_dependency.h"
+#include "store/store_entry_scan.h"
+#include "store/store_group.h"
+#include "store/store_job.h"
+#include "store/store_lease_lock.h"
+#include "store/store_outcome.h"
 #include "transaction/xact.h"
 
 /*

@@ -4,6 +4,7 @@
 
 #include "jobs/transition.h"
 #include "store/store.h"
+#include "store/store_lease.h"
 
 /* Arguments and results of cancel_deferred_members() */
 typedef struct CancelProgress

@@ -25,6 +25,9 @@
 #include "jobs/groups/group_settings.h"
 #include "jobs/outgoing_job.h"
 #include "jobs/workflows/dependency.h"
+#include "store/store_job.h"
+#include "store/store_lease_lock.h"
+#include "store/store_unique.h"
 
 /*
  * Lock an active job, and mark it outdated if it has a unique key. The caller must have read this

@@ -6,6 +6,7 @@
 
 #include "cache/queue_cache.h"
 #include "store/store.h"
+#include "store/store_lease.h"
 
 /*
  * Has cancel() been called for the job at "position" in the lease? "job" must be a slot made by

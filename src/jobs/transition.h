@@ -20,7 +20,10 @@
 
 #include "base/clock.h"
 #include "cache/queue_cache.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_job.h"
+#include "store/store_lease.h"
 #include "transaction/scheduler_request.h"
 
 /* Tables that transitions write to. They are opened on demand and closed by transition_end(). */

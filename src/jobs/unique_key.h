@@ -6,6 +6,8 @@
 
 #include "cache/queue_cache.h"
 #include "store/store.h"
+#include "store/store_lease.h"
+#include "store/store_unique.h"
 
 /*
  * Even if no live job owns a unique key, a new job can conflict with a dead job, a previous owner

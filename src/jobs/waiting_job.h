@@ -4,7 +4,8 @@
 
 #include "cache/queue_cache.h"
 #include "jobs/transition.h"
-#include "store/store.h"
+#include "store/store_group.h"
+#include "store/store_ticket.h"
 
 /* Where a job was waiting before we removed it from the queue */
 typedef struct WaitingJobLocation

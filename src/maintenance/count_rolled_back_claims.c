@@ -20,6 +20,8 @@
 #include "jobs/waiting_job.h"
 #include "maintenance/task.h"
 #include "store/store.h"
+#include "store/store_group.h"
+#include "store/store_lease.h"
 #include "transaction/xact.h"
 
 #define LOCK_RETRY_DELAY_USECS (50 * 1000) /* delay before retrying a locked job */

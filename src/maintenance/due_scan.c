@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "base/minmax.h"
 #include "maintenance/due_scan.h"
+#include "store/store_entry_scan.h"
 
 #define MAX_PEEK_ENTRIES 2000         /* index entry limit for peek_next_due_time() */
 #define MIN_BACKOFF_USECS (20 * 1000) /* initial delay before retrying locked rows */

@@ -27,6 +27,8 @@
 #include "maintenance/task.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_ticket.h"
 
 #define MAX_ENTRIES_PER_XACT 5000 /* index entry budget per transaction */
 #define INDEX_DESCENT_COST 20     /* cost of one index descent, in entries */

@@ -27,6 +27,7 @@
 #include "maintenance/task.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
+#include "store/store_ticket.h"
 #include "transaction/xact.h"
 
 #define MAX_TICKETS_PER_XACT 500

@@ -24,7 +24,11 @@
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/outcome.h"
 #include "maintenance/task.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_dependency.h"
+#include "store/store_entry_scan.h"
+#include "store/store_outcome.h"
 
 #define MAX_JOBS_PER_XACT 500
 #define MIN_BACKOFF_USECS (20 * 1000) /* initial delay between passes */

@@ -23,6 +23,7 @@
 #include "cache/spi.h"
 #include "jobs/workflows/dependency.h"
 #include "monitoring/job_info.h"
+#include "store/job_outcome.h"
 
 PG_FUNCTION_INFO_V1(jobq_batch);
 PG_FUNCTION_INFO_V1(jobq_members);

@@ -22,7 +22,10 @@
 #include "jobs/outgoing_job.h"
 #include "monitoring/explain_dependencies.h"
 #include "monitoring/related_jobs.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_dependency.h"
+#include "store/store_entry_scan.h"
 
 #define MAX_DEPS_COUNTED 1000      /* stop counting dependencies beyond this */
 #define MAX_DEPS_SHOWN 3           /* maximum dependencies listed in the output */

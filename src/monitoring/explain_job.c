@@ -44,7 +44,12 @@
 #include "shmem/claim_cursor.h"
 #include "shmem/group_joins.h"
 #include "shmem/stalled_commits.h"
+#include "store/job_outcome.h"
+#include "store/store_entry_scan.h"
+#include "store/store_group.h"
 #include "store/store_group_use.h"
+#include "store/store_lease.h"
+#include "store/store_ticket.h"
 
 PG_FUNCTION_INFO_V1(jobq_explain_job);
 

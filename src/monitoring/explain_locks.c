@@ -20,6 +20,8 @@
 #include "cache/spi.h"
 #include "jobs/claims/session_liveness.h"
 #include "monitoring/explain_locks.h"
+#include "store/store_entry_scan.h"
+#include "store/store_lease_lock.h"
 
 /* Return the XID of another open transaction that has locked a leased job's row, if any. */
 static TransactionId

@@ -3,7 +3,7 @@
 #define JOBQ_EXPLAIN_LOCKS_H
 
 #include "monitoring/reason.h"
-#include "store/store.h"
+#include "store/store_lease.h"
 
 extern TransactionId get_active_job_locker(const Lease *lease, int position, Snapshot snapshot);
 extern bool lease_is_overdue(const Lease *lease, TimestampTz now);

@@ -16,7 +16,7 @@
 #include "cache/schedule_owner.h"
 #include "cache/spi.h"
 #include "monitoring/explain_schedules.h"
-#include "store/store.h"
+#include "store/error_kind.h"
 
 /* Once this many unusable schedules have been reported, report only one per remaining queue. */
 #define MAX_UNUSABLE_REPORTED 100

@@ -35,6 +35,8 @@
 #include "monitoring/oldest_job.h"
 #include "monitoring/oldest_lease.h"
 #include "shmem/queue_flow.h"
+#include "store/store_entry_scan.h"
+#include "store/store_lease.h"
 
 /* Minimum time before a job is considered hung, or a queue is considered stalled. */
 #define HUNG_THRESHOLD_MINUTES 10

@@ -21,6 +21,8 @@
 #include "cache/installation.h"
 #include "monitoring/job_info.h"
 #include "monitoring/related_jobs.h"
+#include "store/job_outcome.h"
+#include "store/store_outcome.h"
 
 PG_FUNCTION_INFO_V1(jobq_graph);
 

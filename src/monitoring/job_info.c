@@ -40,6 +40,11 @@
 #include "monitoring/job_info.h"
 #include "shmem/executor_slots.h"
 #include "shmem/lease_extension.h"
+#include "store/store_entry_scan.h"
+#include "store/store_failure.h"
+#include "store/store_finished.h"
+#include "store/store_lease_lock.h"
+#include "store/store_outcome.h"
 #include "store/store_sample.h"
 #include "store/store_step.h"
 

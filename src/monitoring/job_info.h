@@ -3,7 +3,10 @@
 #define JOBQ_JOB_INFO_H
 
 #include "cache/queue_cache.h"
-#include "store/store.h"
+#include "store/job_outcome.h"
+#include "store/store_group.h"
+#include "store/store_lease.h"
+#include "store/store_ticket.h"
 
 /* Result columns of job(). */
 enum

@@ -17,6 +17,9 @@
 #include "base/args.h"
 #include "base/result.h"
 #include "cache/privileges.h"
+#include "store/job_outcome.h"
+#include "store/store_entry_scan.h"
+#include "store/store_finished.h"
 #include "store/store_log.h"
 
 PG_FUNCTION_INFO_V1(jobq_job_log);

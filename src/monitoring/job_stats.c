@@ -33,6 +33,8 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "monitoring/slowdown.h"
+#include "store/job_outcome.h"
+#include "store/store_entry_scan.h"
 #include "store/store_recent.h"
 
 PG_FUNCTION_INFO_V1(jobq_job_stats);

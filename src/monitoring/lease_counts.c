@@ -22,6 +22,8 @@
 #include "jobs/claims/lease.h"
 #include "shmem/lease_extension.h"
 #include "shmem/worker_reports.h"
+#include "store/store_entry_scan.h"
+#include "store/store_lease.h"
 
 PG_FUNCTION_INFO_V1(jobq_lease_counts);
 

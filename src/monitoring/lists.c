@@ -29,6 +29,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/job_info.h"
+#include "store/error_kind.h"
 
 #define DEFAULT_PAGE_ROWS 50
 #define MAX_PAGE_ROWS 1000

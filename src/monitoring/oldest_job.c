@@ -31,7 +31,10 @@
 #include "monitoring/oldest_job.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_group.h"
 #include "store/store_group_use.h"
+#include "store/store_ticket.h"
 
 /* If a queue has more groups than this, we examine only the oldest ones. */
 #define MAX_GROUPS_SCANNED 1000

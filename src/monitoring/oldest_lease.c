@@ -12,6 +12,8 @@
 
 #include "base/counters.h"
 #include "monitoring/oldest_lease.h"
+#include "store/store_entry_scan.h"
+#include "store/store_lease.h"
 
 /* Remove jobs that are no longer active from the in-memory lease's job_ids array. */
 static void

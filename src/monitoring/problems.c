@@ -52,6 +52,8 @@
 #include "shmem/queue_flow.h"
 #include "shmem/stalled_commits.h"
 #include "shmem/worker_reports.h"
+#include "store/error_kind.h"
+#include "store/store_entry_scan.h"
 
 PG_FUNCTION_INFO_V1(jobq_problems);
 PG_FUNCTION_INFO_V1(jobq_problem_details);

@@ -8,7 +8,7 @@
 #include "cache/queue_cache.h"
 #include "shmem/histogram.h"
 #include "shmem/shmem.h"
-#include "store/store.h"
+#include "store/store_lease.h"
 
 typedef struct QueueStats
 {

@@ -20,6 +20,7 @@
 #include "utils/timestamp.h"
 
 #include "monitoring/recent_dead_jobs.h"
+#include "store/error_kind.h"
 
 /* Looking up an error kind costs about as much as counting this many rows. */
 #define ERROR_KIND_LOOKUP_COST 20

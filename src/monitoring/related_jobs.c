@@ -20,6 +20,9 @@
 #include "cache/privileges.h"
 #include "cache/queue_cache.h"
 #include "monitoring/related_jobs.h"
+#include "store/store_dependency.h"
+#include "store/store_entry_scan.h"
+#include "store/store_outcome.h"
 
 /* Total and per-scan limits on the index entries read by related_jobs_find_blockers(). */
 #define BLOCKER_SEARCH_BUDGET 5000

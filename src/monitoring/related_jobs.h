@@ -5,7 +5,9 @@
 #include "nodes/pg_list.h"
 #include "utils/hsearch.h"
 
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_finished.h"
 
 typedef struct RelatedJob
 {

@@ -13,7 +13,9 @@
 #include "utils/builtins.h"
 
 #include "base/utf8.h"
-#include "store/store.h"
+#include "store/columns.h"
+#include "store/error_kind.h"
+#include "store/slot.h"
 
 #define MAX_INPUT_BYTES 1000 /* how much of the message we examine */
 /* Maximum length of the normalized line or, if it includes a root cause, of the root cause. */

@@ -28,6 +28,8 @@
 #include "base/debug.h"
 #include "base/lanes.h"
 #include "cache/queue_cache.h"
+#include "store/error_kind.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
 
 /* Executor state for a table that has indexes besides jobq's own. */

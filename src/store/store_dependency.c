@@ -15,6 +15,7 @@
 #include "utils/snapmgr.h"
 
 #include "store/store.h"
+#include "store/store_dependency.h"
 
 /*
  * When looking for a job's remaining dependencies, check this many index entries after the one that

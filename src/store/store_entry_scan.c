@@ -27,6 +27,7 @@
 
 #include "base/compat.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
 
 /*
  * Open a table read-only, holding AccessShareLock until store_close(). This also works during

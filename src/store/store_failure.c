@@ -19,6 +19,8 @@
 
 #include "base/jsonb_push.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_failure.h"
 
 /* Store a LostLease in the three consecutive columns starting at token_att. */
 void

@@ -22,6 +22,8 @@
 #include "base/clock.h"
 #include "cache/queue_cache.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_group.h"
 
 /*
  * Fill an empty insert slot with a backlog row. The slot points into *row, which must remain valid

@@ -3,6 +3,7 @@
 #define JOBQ_STORE_GROUP_USE_H
 
 #include "store/store.h"
+#include "store/store_group.h"
 
 #define MAX_GROUP_HEADS 64
 

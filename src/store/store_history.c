@@ -21,6 +21,7 @@
 #include "utils/timestamp.h"
 
 #include "store/store.h"
+#include "store/store_history.h"
 
 /*
  * Ring definitions. The table counts must add up to NUM_HISTORY_RING_TABLES. A ring accepts

@@ -13,6 +13,10 @@
 #include "access/xact.h"
 
 #include "store/store.h"
+#include "store/store_dependency.h"
+#include "store/store_job.h"
+#include "store/store_lease.h"
+#include "store/store_lease_lock.h"
 
 typedef struct ColumnUpdate
 {

@@ -38,6 +38,7 @@
 
 #include "base/compat.h"
 #include "store/store.h"
+#include "store/store_lease_lock.h"
 
 /* How long to sleep before retrying when a transaction is in the middle of releasing its locks. */
 #define LOCK_RELEASE_WAIT_USECS 200

@@ -25,6 +25,7 @@
 
 #include "base/clock.h"
 #include "base/json_size.h"
+#include "store/store_entry_scan.h"
 #include "store/store_log.h"
 
 /* Fixed overhead charged per entry, so that the size limit also bounds the number of rows. */

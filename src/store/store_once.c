@@ -13,6 +13,8 @@
 #include "utils/timestamp.h"
 
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_once.h"
 
 /* Return a detoasted copy of a variable-length column, or NULL if it is null. */
 static void *

@@ -15,6 +15,8 @@
 #include "utils/timestamp.h"
 
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_outcome.h"
 
 /*
  * Return true if any job may be waiting for other jobs, or may still need their outcomes. This

@@ -16,7 +16,10 @@
 #include "miscadmin.h"
 #include "utils/fmgroids.h"
 
+#include "store/store_entry_scan.h"
+#include "store/store_group.h"
 #include "store/store_queue.h"
+#include "store/store_ticket.h"
 
 /* Return the number of the table's index that starts with queue_id. */
 static int

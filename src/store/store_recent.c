@@ -25,6 +25,7 @@
 #include "utils/rel.h"
 #include "utils/timestamp.h"
 
+#include "store/store_entry_scan.h"
 #include "store/store_queue.h"
 #include "store/store_recent.h"
 

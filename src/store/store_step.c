@@ -40,6 +40,8 @@
 #include "base/jsonb_push.h"
 #include "base/limits.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_failure.h"
 #include "store/store_log.h"
 #include "store/store_step.h"
 

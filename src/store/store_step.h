@@ -6,6 +6,7 @@
 #include "utils/snapshot.h"
 
 #include "store/store.h"
+#include "store/store_lease.h"
 
 #define STEP_KIND_STEP 's'
 

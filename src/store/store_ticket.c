@@ -16,6 +16,7 @@
 
 #include "base/lanes.h"
 #include "store/store.h"
+#include "store/store_ticket.h"
 
 /*
  * Fill an empty insert slot with a ready ticket. The slot points into *ticket, which must remain

@@ -25,6 +25,7 @@
 #include "utils/timestamp.h"
 
 #include "store/store.h"
+#include "store/store_unique.h"
 
 /* Copy a job name column into a buffer of JOBQ_MAX_NAME + 1 bytes. NULL becomes an empty string. */
 static void

@@ -37,6 +37,8 @@
 #include "jobs/groups/parallel_claim.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_job.h"
 #include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 

@@ -4,6 +4,7 @@
 
 #include "cache/queue_cache.h"
 #include "store/store.h"
+#include "store/store_ticket.h"
 
 #define CLAIM_NO_BYTE_LIMIT PG_INT64_MAX
 

@@ -22,6 +22,8 @@
 #include "base/limits.h"
 #include "jobs/attempts.h"
 #include "jobs/claims/crash.h"
+#include "store/store_failure.h"
+#include "store/store_job.h"
 #include "transaction/xact.h"
 
 /*

@@ -24,6 +24,8 @@
 #include "jobs/groups/group_recheck.h"
 #include "jobs/transition.h"
 #include "store/ids_and_tokens.h"
+#include "store/store_group.h"
+#include "store/store_job.h"
 #include "transaction/xact.h"
 
 /*

@@ -4,6 +4,7 @@
 
 #include "cache/queue_cache.h"
 #include "store/store.h"
+#include "store/store_ticket.h"
 
 extern int due_ticket_promote(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *tickets,
 							  int n);

@@ -38,6 +38,7 @@
 #include "shmem/stalled_commits.h"
 #include "shmem/worker_reports.h"
 #include "store/ids_and_tokens.h"
+#include "store/store_lease_lock.h"
 #include "transaction/xact.h"
 
 /*

@@ -4,6 +4,7 @@
 
 #include "cache/queue_cache.h"
 #include "store/store.h"
+#include "store/store_lease.h"
 
 extern int expired_lease_lock(StoreTable *lease_table, Lease *rows, int n,
 							  void (*on_busy)(TimestampTz ends));

@@ -26,6 +26,10 @@
 #include "jobs/groups/group_lease.h"
 #include "jobs/waiting_job.h"
 #include "jobs/workflows/outcome.h"
+#include "store/job_outcome.h"
+#include "store/store_failure.h"
+#include "store/store_group.h"
+#include "store/store_job.h"
 #include "transaction/xact.h"
 
 /*

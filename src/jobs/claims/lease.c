@@ -29,6 +29,7 @@
 #include "cache/privileges.h"
 #include "jobs/claims/lease.h"
 #include "jobs/unique_key.h"
+#include "store/store_lease_lock.h"
 
 /*
  * Maximum number of (job ID, token) pairs per call. This bounds memory use, since each pair can

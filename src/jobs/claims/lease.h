@@ -9,6 +9,7 @@
 
 #include "cache/queue_cache.h"
 #include "store/store.h"
+#include "store/store_lease.h"
 
 /* Result of processing one (job ID, token) pair */
 typedef enum LeaseItemStatus

@@ -5,7 +5,7 @@
 #include "datatype/timestamp.h"
 
 #include "shmem/shmem.h"
-#include "store/store.h"
+#include "store/store_lease.h"
 
 extern void liveness_watch_client(void);
 extern int64 liveness_get_session_key(DbSlot *db);

@@ -25,6 +25,7 @@
 #include "base/limits.h"
 #include "jobs/claims/suspect.h"
 #include "store/store.h"
+#include "store/store_lease.h"
 
 /* Advisory lock class for workers; must differ from those in job_lock.c and group_lock.c */
 #define WORKER_LOCK_CLASS 0x4a53

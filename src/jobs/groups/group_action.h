@@ -4,7 +4,7 @@
 
 #include "cache/queue_cache.h"
 #include "jobs/groups/group_ticket.h"
-#include "store/store.h"
+#include "store/store_group.h"
 #include "transaction/deferred_list.h"
 
 typedef enum GroupActionKind

@@ -5,7 +5,8 @@
 #include "base/lanes.h"
 #include "cache/queue_cache.h"
 #include "jobs/groups/group_ticket.h"
-#include "store/store.h"
+#include "store/store_group.h"
+#include "store/store_ticket.h"
 
 extern void backlog_record_join(QueueInfo *queue, const text *key, const BacklogRow *row);
 extern void backlog_restore_job(QueueInfo *queue, const text *key, const BacklogRow *row);

@@ -33,6 +33,8 @@
 #include "jobs/groups/parallel_reconcile.h"
 #include "shmem/group_joins.h"
 #include "store/ids_and_tokens.h"
+#include "store/store_group.h"
+#include "store/store_ticket.h"
 #include "transaction/async_commit.h"
 #include "transaction/xact.h"
 

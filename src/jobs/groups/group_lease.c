@@ -35,6 +35,7 @@
 #include "jobs/groups/group_lock.h"
 #include "jobs/groups/group_turn.h"
 #include "jobs/outgoing_job.h"
+#include "store/job_outcome.h"
 #include "transaction/xact.h"
 
 /* How long to delay a group's ticket when its first job can't be claimed */

@@ -10,6 +10,9 @@
 #include "jobs/transition.h"
 #include "jobs/waiting_job.h"
 #include "store/store.h"
+#include "store/store_group.h"
+#include "store/store_lease.h"
+#include "store/store_ticket.h"
 
 /* Tables opened on demand. Zero-initialize, and call group_lease_close_tables() when done. */
 typedef struct GroupLeaseTables

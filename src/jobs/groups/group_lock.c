@@ -27,6 +27,8 @@
 #include "jobs/groups/group_lock.h"
 #include "shmem/group_joins.h"
 #include "store/ids_and_tokens.h"
+#include "store/store_group.h"
+#include "store/store_lease_lock.h"
 #include "transaction/commit_wait.h"
 #include "transaction/xact.h"
 

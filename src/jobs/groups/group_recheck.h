@@ -3,7 +3,7 @@
 #define JOBQ_GROUP_RECHECK_H
 
 #include "cache/queue_cache.h"
-#include "store/store.h"
+#include "store/store_ticket.h"
 
 /* Special group_id for a recheck request that covers all of a queue's groups */
 #define ALL_GROUPS PG_INT64_MAX

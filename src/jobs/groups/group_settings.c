@@ -16,6 +16,7 @@
 
 #include "base/clock.h"
 #include "jobs/groups/group_settings.h"
+#include "store/store_group.h"
 
 /*
  * Could any of the queue's groups have settings, a rate limit or a cool-down? If not, callers can

@@ -26,6 +26,7 @@
 #include "jobs/groups/group_turn.h"
 #include "shmem/group_joins.h"
 #include "store/ids_and_tokens.h"
+#include "store/store_lease_lock.h"
 #include "transaction/xact.h"
 
 /* If a group's ticket or first job is locked, the scheduler tries again after this delay. */

@@ -5,7 +5,9 @@
 #include "cache/queue_cache.h"
 #include "jobs/groups/group_settings.h"
 #include "store/store.h"
+#include "store/store_group.h"
 #include "store/store_group_use.h"
+#include "store/store_ticket.h"
 
 /* Information needed to put back a group ticket that this transaction owns */
 typedef struct GroupTicketReturn

@@ -20,6 +20,7 @@
 #include "jobs/groups/group_lock.h"
 #include "jobs/groups/group_turn.h"
 #include "jobs/groups/parallel_claim.h"
+#include "store/store_group.h"
 #include "store/store_group_use.h"
 #include "transaction/xact.h"
 

@@ -5,6 +5,7 @@
 #include "nodes/pg_list.h"
 
 #include "jobs/groups/group_lease.h"
+#include "store/store_ticket.h"
 
 /*
  * State for claiming from parallel groups. If a group can supply more jobs after its turn, we hold

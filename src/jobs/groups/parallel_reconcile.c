@@ -20,6 +20,8 @@
 #include "jobs/groups/group_lock.h"
 #include "jobs/groups/parallel_reconcile.h"
 #include "store/ids_and_tokens.h"
+#include "store/store_group.h"
+#include "store/store_ticket.h"
 #include "transaction/xact.h"
 
 /* How often the scheduler rechecks a ticket whose priority might be stale */

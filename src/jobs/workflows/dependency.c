@@ -31,6 +31,7 @@
 
 #include "jobs/workflows/dependency.h"
 #include "store/ids_and_tokens.h"
+#include "store/store_dependency.h"
 #include "transaction/queue_drop.h"
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"

@@ -3,7 +3,9 @@
 #define JOBQ_DEPENDENCY_H
 
 #include "cache/queue_cache.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_outcome.h"
 #include "transaction/deferred_list.h"
 
 /* Kinds of DependencyAction */

@@ -25,7 +25,11 @@
 
 #include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_entry_scan.h"
+#include "store/store_finished.h"
+#include "store/store_outcome.h"
 
 #define ERASE_BATCH_SIZE 1000
 

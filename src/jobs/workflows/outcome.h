@@ -6,7 +6,10 @@
 
 #include "cache/queue_cache.h"
 #include "jobs/workflows/dependency.h"
+#include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_finished.h"
+#include "store/store_outcome.h"
 
 /*
  * Minimum lifetime of an outcome row. A row that looks unused to the scheduler may still be needed

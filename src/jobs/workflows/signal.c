@@ -37,6 +37,7 @@
 #include "jobs/claims/lease.h"
 #include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
+#include "store/store_entry_scan.h"
 #include "store/store_step.h"
 
 /*

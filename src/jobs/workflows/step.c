@@ -26,6 +26,7 @@
 #include "jobs/attempts.h"
 #include "jobs/claims/rate.h"
 #include "jobs/workflows/step.h"
+#include "store/store_job.h"
 #include "store/store_log.h"
 
 /* Values of QueueSlot.step_state, in order of progression */

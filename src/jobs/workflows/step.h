@@ -5,7 +5,8 @@
 #include "utils/jsonb.h"
 
 #include "cache/queue_cache.h"
-#include "store/store.h"
+#include "store/store_lease.h"
+#include "store/store_lease_lock.h"
 #include "store/store_step.h"
 
 /* Limit on the total size of a job's step results, as a multiple of max_payload_bytes */

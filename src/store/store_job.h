@@ -1,0 +1,27 @@
+/* store_job.h: updates the rows of live jobs */
+#ifndef JOBQ_STORE_JOB_H
+#define JOBQ_STORE_JOB_H
+
+#include "store/store.h"
+
+/* Why a worker has released a job that it could not run */
+typedef enum WorkerLacks
+{
+	LACKS_NOTHING,
+	LACKS_HANDLER,
+	LACKS_TRANSACTION
+} WorkerLacks;
+
+extern void store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
+								   WorkerLacks lacked, TimestampTz since);
+extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes,
+								  int extra_free_attempts);
+extern void store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column);
+extern void store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at);
+extern bool store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 token);
+extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token,
+									  bool unstarted);
+extern void store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now);
+extern int store_job_crash_count(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint);
+
+#endif
