@@ -1,6 +1,6 @@
 #!/bin/bash
 # Benchmark jobq against its baselines, in alternating runs on a temporary server. The sections are
-# described in doc/internals/benchmarks.md.
+# described in bench/README.md.
 #
 #	bash bench/run.sh [SECTION...]
 #
@@ -82,7 +82,7 @@ trap leave EXIT
 WORK=$JOBQ_TMP/bench
 mkdir -p "$WORK"
 
-# Use the settings in doc/internals/benchmarks.md, with enough connections for 128 workers.
+# Use the settings in bench/README.md, with enough connections for 128 workers.
 jobq_start shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=150
 export PGDATABASE=bench
 system_pg=$(jobq_pg_config) # our private installation doesn't include libpq
@@ -93,7 +93,8 @@ for s in "${chosen[@]}"; do
 done
 
 {
-	echo "$(sql -d postgres -c 'SELECT version()' | cut -d' ' -f1,2), $(nproc) CPUs, median of $RUNS runs, $(date -u +%Y-%m-%d)"
+	cpu=$(LC_ALL=C lscpu | sed -n 's/^Model name: *//p')
+	echo "$(sql -d postgres -c 'SELECT version()' | cut -d' ' -f1,2), $(nproc) CPUs ($cpu), median of $RUNS runs, $(date -u +%Y-%m-%d)"
 	echo
 	print_results
 } | tee "$WORK/table"
