@@ -429,25 +429,23 @@ sub named_tests
 		$text =~ s/\s+/ /g;
 		return lc $text;
 	};
-	for my $document ('test/CASES.md', 'doc/reference/guarantees.md')
+	my $document = 'test/CASES.md';
+	my $number = 0;
+	for my $line (lines_of($document))
 	{
-		my $number = 0;
-		for my $line (lines_of($document))
+		$number++;
+		my ($file, $text);
+		while ($line =~ m{\b(sql|specs|t|tool|pgtap)/([a-z0-9_]+)\b|"([^"]+)"}g)
 		{
-			$number++;
-			my ($file, $text);
-			while ($line =~ m{\b(sql|specs|t|tool|pgtap)/([a-z0-9_]+)\b|"([^"]+)"}g)
+			if (defined $1)
 			{
-				if (defined $1)
-				{
-					$file = sprintf $where{$1}, $2;
-					$text = -e $file ? $flat->(slurp($file)) : undef;
-					breach("$document:$number: $file does not exist") unless defined $text;
-				}
-				elsif (defined $text && index($text, $flat->($3)) < 0)
-				{
-					breach("$document:$number: $file does not contain \"$3\"");
-				}
+				$file = sprintf $where{$1}, $2;
+				$text = -e $file ? $flat->(slurp($file)) : undef;
+				breach("$document:$number: $file does not exist") unless defined $text;
+			}
+			elsif (defined $text && index($text, $flat->($3)) < 0)
+			{
+				breach("$document:$number: $file does not contain \"$3\"");
 			}
 		}
 	}

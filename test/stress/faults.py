@@ -527,7 +527,7 @@ class Soak:
         return self.failed == 0
 
     def figures(self):
-        """Prints the run's statistics in the format used by doc/reference/guarantees.md."""
+        """Prints the run's statistics as a Markdown table."""
         print("\ncalls: %s" % ", ".join("%s %d" % c for c in self.calls.most_common()))
         print(
             "violations: %s\n"
