@@ -51,12 +51,11 @@ def convert_fence(fence):
 
 
 def home_page():
-    """Returns the README's pitch, code and screenshot, followed by the manual's index."""
+    """Returns the README's top, screenshot and limits, followed by the manual's index."""
     readme = Path("README.md").read_text()
-    pitch = readme.partition("\n## ")[0]
-    pitch = re.sub(r"^\[.*·.*\n(?:.+\n)*", "", pitch, flags=re.M)  # the README's own navigation
+    top, limits, *_ = readme.split("\n## ")
     screenshot = re.search(r"^!\[.*", readme, re.M)[0]
-    text = f"{pitch}\n{screenshot}\n".replace("](#", "](README.md#")
+    text = f"{top}\n{screenshot}\n\n## {limits}"
     text = LINK.sub(lambda link: f"../{link[0]}" if link["path"] else link[0], text)
     return f"{text}\n#{INDEX.read_text()}"
 

@@ -18,6 +18,7 @@ from pathlib import Path
 RELEASES = "src/sql/releases.txt"
 QUICK_START = "doc/get-started/quick-start.md"
 TUTORIAL = "doc/get-started/tutorial.md"
+DEMOS = "doc/get-started/demos.md"
 INSTALLATION = "doc/operations/installation.md"
 NODE_README = "clients/node/README.md"
 PYTHON_README = "clients/python/README.md"
@@ -162,7 +163,7 @@ def set_version(version, released, tagged):
         replace("CHANGELOG.md", "^## .*", heading, count=1)
 
     if "-" not in version:
-        replace("README.md", r"a\s[>\s]*release\s[>\s]*candidate", "new", required=False)
+        replace("README.md", r"a\s+release\s+candidate", "new", required=False)
         page = "doc/get-started/is-jobq-for-you.md"
         replace(page, "jobq is a release candidate", "jobq is new", required=False)
 
@@ -198,9 +199,8 @@ def use_published_libraries():
     """Replaces the instructions for installing the libraries from a checkout."""
     for page in (QUICK_START, TUTORIAL, NODE_README):
         replace(page, r'^\(cd .* &&\n +(npm install .*)"\./\$\(npm pack .*', r"\1jobq-client")
-    for page in (QUICK_START, TUTORIAL, PYTHON_README, "README.md"):
-        pattern = r'pip install "[\w./]*clients/python\['
-        replace(page, pattern, 'pip install "jobq-client[', required=page != "README.md")
+    for page in (QUICK_START, TUTORIAL, DEMOS, PYTHON_README):
+        replace(page, r'pip install "[\w./]*clients/python\[', 'pip install "jobq-client[')
     for page in (QUICK_START, TUTORIAL, GO_README):
         replace(page, r"^go mod edit -replace=.*\n(go get jobq)@v0\.0\.0", r"\1")
     for page in (QUICK_START, TUTORIAL):

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs the README's quick start verbatim, the programs at the top of the README, and the manual's
-# installation steps. The last line of output is "N passed, N failed".
+# Runs the sample application's steps verbatim, the programs at the top of the README, and the
+# manual's installation steps. The last line of output is "N passed, N failed".
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
@@ -36,12 +36,12 @@ local_libraries()
 		-e "s#^go get $module( |\$)#go mod edit -replace=$module=$PWD/clients/go; go get $module@v0.0.0\1#"
 }
 
-# Runs the quick start, changed only to use a temporary server directory and to stop the worker.
-quick_start()
+# Runs the steps, changed only to use a temporary server directory and to stop the worker.
+sample_application()
 {
 	export -f until_welcome becomes
 	export JOBQ_TMP
-	blocks README.md 'Quick start' shell | local_libraries |
+	blocks doc/get-started/demos.md 'Run the sample application' shell | local_libraries |
 		sed -E "s#jobq-dev (env|stop)#& --dir $server#; s/^python -m jobq/until_welcome &/" >typed
 	bash -e typed </dev/null >output 2>&1 || { tail -n 40 output; return 1; }
 	diff <(grep -E 'igned up|^Welcome|^ send_welcome' output | tr -s ' ') - <<-'END'
@@ -72,7 +72,7 @@ installs()
 	env -C .. bash -e jobq/typed </dev/null
 }
 
-check 'the README quick start produces the expected output' quick_start
+check 'the sample application produces the expected output' sample_application
 eval "$(tools/jobq-dev env --dir "$server")" || exit 1
 check 'the Python program in the README adds a user and runs its job' \
 	program python .venv/bin/python welcome.py
