@@ -1,0 +1,11 @@
+/* problem_dependencies.h: checks for pending jobs that will never become ready */
+#ifndef JOBQ_PROBLEM_DEPENDENCIES_H
+#define JOBQ_PROBLEM_DEPENDENCIES_H
+
+#include "monitoring/problem_scan.h"
+
+extern void check_stuck_jobs(ProblemScan *scan);
+extern void check_dependency_cycles(ProblemScan *scan);
+extern void check_open_batches(ProblemScan *scan);
+
+#endif

@@ -1,0 +1,13 @@
+/* problem_failures.h: checks for failing, dead and lost jobs */
+#ifndef JOBQ_PROBLEM_FAILURES_H
+#define JOBQ_PROBLEM_FAILURES_H
+
+#include "monitoring/problem_scan.h"
+
+extern void check_lost_leases(ProblemScan *scan, QueueInfo *queue);
+extern void check_retrying_jobs(ProblemScan *scan, const QueueStats *stats);
+extern Datum check_schedules(ProblemScan *scan);
+extern void check_dead_jobs(ProblemScan *scan, Datum reported_ids);
+extern void check_lost_jobs(ProblemScan *scan);
+
+#endif

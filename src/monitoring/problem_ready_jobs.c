@@ -1,0 +1,194 @@
+/*-------------------------------------------------------------------------
+ *
+ * problem_ready_jobs.c
+ *		Checks for ready jobs that workers don't start, or release because they can't run them.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "utils/timestamp.h"
+
+#include "base/counters.h"
+#include "cache/queue_cache.h"
+#include "cache/spi.h"
+#include "monitoring/explain_queue.h"
+#include "monitoring/explain_stalls.h"
+#include "monitoring/problem_ready_jobs.h"
+#include "monitoring/queue_stats.h"
+#include "monitoring/reason.h"
+#include "shmem/worker_reports.h"
+
+/* Grace period for a rolling deploy, during which old workers release jobs they can't handle. */
+#define UNRUNNABLE_GRACE_USECS (10 * USECS_PER_MINUTE)
+
+/* An idle worker would claim a ready job well within this time. */
+#define NO_DEQUEUE_THRESHOLD_USECS (10 * USECS_PER_SEC)
+
+/* Return a problem of this kind that we already reported for the queue, or NULL if none. */
+static Reason *
+find_problem(ProblemScan *scan, const QueueStats *stats, const char *kind)
+{
+	for (int i = 0; i < scan->list.count; i++)
+	{
+		Reason *problem = &scan->list.reasons[i];
+
+		if (strcmp(problem->kind, kind) == 0 && problem->queue &&
+			strcmp(problem->queue, stats->queue->name) == 0)
+			return problem;
+	}
+	return NULL;
+}
+
+/* Append the number of waiting jobs to a problem's message. */
+static void
+append_waiting_count(Reason *problem, int64 jobs)
+{
+	if (problem->description == NULL)
+		problem->description = problem->message;
+	problem->message = psprintf("%s " INT64_FORMAT " %s waiting.", problem->message, jobs,
+								jobs == 1 ? "job is" : "jobs are");
+}
+
+/*
+ * Return how long a queue can go without being polled before we report no_worker.
+ *
+ * We allow the full min_wait if a worker is known to be alive, since it may be busy with other
+ * queues, or if the oldest job is waiting for its group, since workers then have no reason to poll.
+ */
+static int64
+no_worker_threshold(ProblemScan *scan, const QueueStats *stats)
+{
+	for (WorkerReport *w = scan->workers; w < scan->workers + scan->nworkers; w++)
+		if (!worker_report_is_overdue(w, scan->now) && worker_report_has_queue(w, stats->queue->id))
+			return scan->min_wait;
+	return stats->oldest_group_key ? scan->min_wait
+								   : Min(scan->min_wait, NO_DEQUEUE_THRESHOLD_USECS);
+}
+
+/*
+ * Report why a queue's ready jobs aren't starting. We do so only if the queue is paused or the jobs
+ * have been waiting for at least min_wait.
+ */
+void
+check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
+{
+	ReasonList *list = &scan->list;
+	QueueInfo *queue = stats->queue;
+	int initial_count = list->count;
+	Reason *problem;
+	Reason *cause;
+
+	if (stats->counts[COUNT_READY] <= 0)
+		return;
+	explain_pause(list, queue);
+	if (list->count == initial_count && !TIMESTAMP_IS_NOEND(stats->oldest_ready_at) &&
+		scan->now - stats->oldest_ready_at >= scan->min_wait)
+	{
+		explain_limits(list, queue);
+		if (list->count == initial_count)
+			explain_executors(list, scan->db, queue);
+		if (list->count == initial_count)
+			explain_workers(list, scan->db, queue, no_worker_threshold(scan, stats));
+		if (list->count == initial_count)
+			explain_backlog(list, stats);
+	}
+	if (list->count == initial_count)
+		return;
+	problem = last_problem(scan);
+	cause = find_problem(scan, stats, problem->kind);
+	if (cause)
+		append_waiting_count(cause, stats->counts[COUNT_READY]);
+	else if (problem->key == NULL || !stats->oldest_rate_limited)
+		cause = stalls_find_root_cause(&scan->stalls, queue, problem->kind, problem->key);
+	if (cause)
+	{
+		cause->nwaiting += stats->counts[COUNT_READY];
+		list->count--;
+		return;
+	}
+	problem->queue = queue->name;
+	problem->njobs = stats->counts[COUNT_READY];
+	append_waiting_count(problem, problem->njobs);
+	/* For a paused queue, keep the time set by explain_pause(). */
+	if (!TIMESTAMP_IS_NOEND(stats->oldest_ready_at) && !queue->paused)
+		problem->since = stats->oldest_ready_at;
+}
+
+/*
+ * Add the stalls (unresponsive workers, hung jobs and abandoned transactions) to the result. Call
+ * this after check_ready_jobs() has counted the jobs waiting on each.
+ */
+void
+report_stalls(ProblemScan *scan)
+{
+	for (int i = 0; i < scan->stalls.list.count; i++)
+	{
+		reason_add_copy(&scan->list, &scan->stalls.list.reasons[i]);
+		if (last_problem(scan)->nwaiting > 0)
+			append_waiting_count(last_problem(scan), last_problem(scan)->nwaiting);
+	}
+}
+
+/*
+ * Report old jobs that a worker has just released because it lacks a handler or a transaction for
+ * them. Such jobs become due again within seconds, so we examine only the next 200 delayed tickets
+ * per queue, and ignore any that are hours away. For a group ticket, we examine the group's first
+ * job.
+ *
+ * The two flags are stale unless the job's run_at matches the ticket's timestamp. See
+ * describe_release_reason() in explain_job.c.
+ */
+void
+check_unrunnable_jobs(ProblemScan *scan)
+{
+	static SpiStatement query = {
+		.sql = "SELECT q.name, n.name, n.jobs, n.since, n.no_handler::int::bigint, n.job_id,"
+			   " n.error"
+			   " FROM jobq_internal.queue q"
+			   " CROSS JOIN LATERAL (SELECT j.name, count(*) AS jobs, min(j.created) AS since,"
+			   " j.no_handler, min(j.id) AS job_id,"
+			   " (array_agg(left(j.returned, 1000) ORDER BY j.id))[1] AS error"
+			   " FROM (SELECT * FROM jobq_internal.delayed d WHERE d.queue_id = q.id"
+			   " AND d.visible_at < $2 + interval '90 min' ORDER BY d.visible_at LIMIT 200) d"
+			   " LEFT JOIN LATERAL (SELECT b.job_id, greatest(b.since, b.not_before) AS since"
+			   " FROM jobq_internal.group_backlog b"
+			   " WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"
+			   " CROSS JOIN LATERAL (SELECT j.id, j.name, j.created, j.run_at, j.returned,"
+			   " j.no_handler, j.no_transaction"
+			   " FROM jobq_internal.job j WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
+			   " WHERE j.created <= $2 AND j.run_at = coalesce(b.since, d.visible_at)"
+			   " AND (j.no_handler OR j.no_transaction)"
+			   " GROUP BY j.name, j.no_handler ORDER BY j.name LIMIT 10) n"
+			   " WHERE q.id = ANY ($1)",
+		.expected = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
+	uint64 n = run_problem_query(scan, &query, scan->now - UNRUNNABLE_GRACE_USECS);
+
+	for (uint64 i = 0; i < n; i++)
+	{
+		const char *name = spi_text(i, 2);
+		const char *which = name ? psprintf("named \"%s\"", name) : "without a name";
+
+		if (spi_int64(i, 5) != 0)
+			reason_add(
+				&scan->list, "no_handler",
+				"Workers on queue \"%s\" have no handler for jobs %s. Start a worker that has"
+				" one, or cancel these jobs.",
+				spi_text(i, 1), which);
+		else
+		{
+			reason_add(&scan->list, "no_transaction",
+					   "Workers on queue \"%s\" cannot begin the transaction for some jobs %s. Fix"
+					   " the cause, or cancel these jobs.",
+					   spi_text(i, 1), which);
+			last_problem(scan)->job_id = spi_int64(i, 6);
+			attach_error(last_problem(scan), i, 7);
+		}
+		set_problem_details(scan, i);
+		/* The results are incomplete, because the query misses jobs that are currently ready. */
+		last_problem(scan)->more_jobs = last_problem(scan)->began_earlier = true;
+	}
+}
