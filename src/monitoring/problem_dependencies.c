@@ -24,15 +24,15 @@
 	" AND d.visible_at = 'infinity' ORDER BY d.job_id LIMIT 200)"
 
 /*
- * If the dead dependency in a check_stuck_jobs() row has already been reported, add the row's
- * pending jobs to that problem's waiting count and return true. Otherwise return false.
+ * If the dead dependency in a problem_check_stuck_jobs() row has already been reported, add the
+ * row's pending jobs to that problem's waiting count and return true. Otherwise return false.
  */
 static bool
 attribute_to_root_cause(ProblemScan *scan, uint64 row)
 {
 	int cause = find_problem_for_job(scan->dead_jobs, spi_int64(row, 7), -1);
 	int n;
-	const int64 *ids = get_id_array_column(row, 8, &n);
+	const int64 *ids = problem_query_ids(row, 8, &n);
 
 	for (int i = 0; i < n && cause >= 0; i++)
 	{
@@ -58,7 +58,7 @@ attribute_to_root_cause(ProblemScan *scan, uint64 row)
  * skip it.
  */
 void
-check_stuck_jobs(ProblemScan *scan)
+problem_check_stuck_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, s.on_job::text, s.jobs, NULL::timestamptz,"
@@ -117,7 +117,7 @@ check_stuck_jobs(ProblemScan *scan)
  * each queue.
  */
 void
-check_dependency_cycles(ProblemScan *scan)
+problem_check_dependency_cycles(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, c.job_id::text, 1::bigint, NULL::timestamptz, c.job_id, c.on_job"
@@ -153,7 +153,7 @@ check_dependency_cycles(ProblemScan *scan)
  * and the newest member finished at least min_wait ago.
  */
 void
-check_open_batches(ProblemScan *scan)
+problem_check_open_batches(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, b.job_id::text, 1::bigint, b.since FROM jobq_internal.queue q"

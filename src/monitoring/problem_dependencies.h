@@ -4,8 +4,8 @@
 
 #include "monitoring/problem_scan.h"
 
-extern void check_stuck_jobs(ProblemScan *scan);
-extern void check_dependency_cycles(ProblemScan *scan);
-extern void check_open_batches(ProblemScan *scan);
+extern void problem_check_stuck_jobs(ProblemScan *scan);
+extern void problem_check_dependency_cycles(ProblemScan *scan);
+extern void problem_check_open_batches(ProblemScan *scan);
 
 #endif

@@ -50,7 +50,7 @@ describe_counter_period(const ProblemScan *scan, const QueueInfo *queue)
 
 /* Report a queue in which too many leases have expired during the last hour. */
 void
-check_lost_leases(ProblemScan *scan, QueueInfo *queue)
+problem_check_lost_leases(ProblemScan *scan, QueueInfo *queue)
 {
 	FlowPeriod steps[FLOW_MINUTES];
 	int64 lost = 0;
@@ -92,12 +92,12 @@ attach_failing_job(ProblemScan *scan, int64 job_id)
 	if (n == 0)
 		return;
 	last_problem(scan)->job_id = job_id;
-	attach_error(last_problem(scan), 0, 1);
+	problem_attach_error(last_problem(scan), 0, 1);
 }
 
 /* Report repeated failures early, since jobs can take hours to exhaust their retries. */
 void
-check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
+problem_check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 {
 	TimestampTz last = stats->last_repeated_failure;
 	FlowPeriod steps[FLOW_MINUTES];
@@ -147,7 +147,7 @@ report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary 
 	initStringInfo(&ids);
 	for (int i = 0; i < cause->nids; i++)
 	{
-		attach_dead_job(scan, cause->ids[i], cause->mixed_kinds ? NULL : cause->error);
+		problem_attach_dead_job(scan, cause->ids[i], cause->mixed_kinds ? NULL : cause->error);
 		appendStringInfo(&ids, "%s" INT64_FORMAT, i > 0 ? "," : "", cause->ids[i]);
 	}
 	if (cause->nids > 0 && cause->ids_truncated && !cause->mixed_kinds)
@@ -178,7 +178,7 @@ report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary 
  * reports, so that they aren't reported twice.
  */
 Datum
-check_schedules(ProblemScan *scan)
+problem_check_schedules(ProblemScan *scan)
 {
 	int first = scan->list.count;
 	Datum *ids;
@@ -205,7 +205,7 @@ check_schedules(ProblemScan *scan)
  * have dead jobs, and read at most 10,000 blocked groups.
  */
 void
-check_dead_jobs(ProblemScan *scan, Datum reported_ids)
+problem_check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 {
 	static SpiStatement excluded_query = {
 		.sql = "SELECT ARRAY(SELECT dead_job FROM (SELECT dead_job FROM jobq_internal.blocked_group"
@@ -224,7 +224,7 @@ check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 	{
 		(void) spi_run(&excluded_query, &reported_ids, NULL);
 		MemoryContextSwitchTo(scan->scope.caller_context);
-		dead_scan.excluded_ids = get_id_array_column(0, 1, &dead_scan.nexcluded);
+		dead_scan.excluded_ids = problem_query_ids(0, 1, &dead_scan.nexcluded);
 		dead_scan.max_recent_jobs = Max(10, Min(100, 1000 / nqueues));
 		dead_scan.max_jobs_per_error_kind = Max(50, Min(5000, 20000 / nqueues));
 	}
@@ -243,7 +243,7 @@ check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 
 /* Report jobs whose ticket was found without a job row. Counts up to MAX_LOST_JOBS per queue. */
 void
-check_lost_jobs(ProblemScan *scan)
+problem_check_lost_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, l.first::text, l.jobs, l.since FROM jobq_internal.queue q"

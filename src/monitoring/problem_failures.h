@@ -4,10 +4,10 @@
 
 #include "monitoring/problem_scan.h"
 
-extern void check_lost_leases(ProblemScan *scan, QueueInfo *queue);
-extern void check_retrying_jobs(ProblemScan *scan, const QueueStats *stats);
-extern Datum check_schedules(ProblemScan *scan);
-extern void check_dead_jobs(ProblemScan *scan, Datum reported_ids);
-extern void check_lost_jobs(ProblemScan *scan);
+extern void problem_check_lost_leases(ProblemScan *scan, QueueInfo *queue);
+extern void problem_check_retrying_jobs(ProblemScan *scan, const QueueStats *stats);
+extern Datum problem_check_schedules(ProblemScan *scan);
+extern void problem_check_dead_jobs(ProblemScan *scan, Datum reported_ids);
+extern void problem_check_lost_jobs(ProblemScan *scan);
 
 #endif

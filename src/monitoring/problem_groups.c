@@ -40,7 +40,7 @@
  * As in the groups view, OFFSET 0 forces the planner to do an index lookup for each group.
  */
 void
-check_blocked_groups(ProblemScan *scan)
+problem_check_blocked_groups(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, g.group_key, n.jobs, b.since, b.reason, b.dead_job,"
@@ -81,7 +81,7 @@ check_blocked_groups(ProblemScan *scan)
 			reason_set_fix(&scan->list, "unblock_group",
 						   reason_format_args("{\"queue\": %s, \"group_key\": %s}",
 											  reason_quote_json(queue), reason_quote_json(key)));
-			attach_dead_job(scan, spi_int64(i, 6), error);
+			problem_attach_dead_job(scan, spi_int64(i, 6), error);
 			last_problem(scan)->description = psprintf(
 				"Group \"%s\" is blocked by dead job " INT64_FORMAT ".", key, spi_int64(i, 6));
 		}
@@ -92,9 +92,9 @@ check_blocked_groups(ProblemScan *scan)
 	}
 }
 
-/* Summarize the groups beyond check_blocked_groups()'s limit, in one row per queue and kind. */
+/* Summarize the groups beyond problem_check_blocked_groups()'s limit, by queue and kind. */
 void
-summarize_unlisted_groups(ProblemScan *scan)
+problem_summarize_unlisted_groups(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, NULL::text, 0::bigint, min(b.since), b.reason, count(*),"
@@ -125,7 +125,7 @@ summarize_unlisted_groups(ProblemScan *scan)
 
 /* Report groups in cool-down whose first job has been waiting for at least min_wait. */
 void
-check_group_cool_downs(ProblemScan *scan)
+problem_check_group_cool_downs(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, c.group_key, (SELECT count(*)"
@@ -162,7 +162,7 @@ check_group_cool_downs(ProblemScan *scan)
  * long backlog is not reported. If retry_at doesn't match, the job was snoozed or rescheduled.
  */
 void
-check_retrying_groups(ProblemScan *scan)
+problem_check_retrying_groups(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, j.group_key, n.jobs, w.since, j.id, left(l.error, 1000), l.retry_at"
@@ -206,6 +206,6 @@ check_retrying_groups(ProblemScan *scan)
 		problem->job_id = job_id;
 		problem->more_jobs = problem->njobs >= MAX_GROUP_JOBS;
 		problem->is_escalated = scan->now - problem->since >= GROUP_RETRYING_GRACE_USECS;
-		attach_error(problem, i, 6);
+		problem_attach_error(problem, i, 6);
 	}
 }

@@ -4,9 +4,9 @@
 
 #include "monitoring/problem_scan.h"
 
-extern void check_blocked_groups(ProblemScan *scan);
-extern void summarize_unlisted_groups(ProblemScan *scan);
-extern void check_group_cool_downs(ProblemScan *scan);
-extern void check_retrying_groups(ProblemScan *scan);
+extern void problem_check_blocked_groups(ProblemScan *scan);
+extern void problem_summarize_unlisted_groups(ProblemScan *scan);
+extern void problem_check_group_cool_downs(ProblemScan *scan);
+extern void problem_check_retrying_groups(ProblemScan *scan);
 
 #endif

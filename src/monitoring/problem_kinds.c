@@ -15,7 +15,7 @@
 #include "monitoring/problem_kinds.h"
 #include "monitoring/reason.h"
 
-const char *const severity_names[] = {"critical", "warning", "notice"};
+const char *const problem_severity_names[] = {"critical", "warning", "notice"};
 
 #define GROUP_RETRYING_SUMMARY "A group is waiting for a failing job."
 

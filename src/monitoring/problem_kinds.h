@@ -24,7 +24,7 @@ typedef struct ProblemKind
 	const char *summary;
 } ProblemKind;
 
-extern const char *const severity_names[];
+extern const char *const problem_severity_names[];
 extern const ProblemKind problem_kinds[];
 
 extern void sort_problems(ReasonList *list);

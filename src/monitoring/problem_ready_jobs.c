@@ -72,7 +72,7 @@ no_worker_threshold(ProblemScan *scan, const QueueStats *stats)
  * have been waiting for at least min_wait.
  */
 void
-check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
+problem_check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
 {
 	ReasonList *list = &scan->list;
 	QueueInfo *queue = stats->queue;
@@ -118,10 +118,10 @@ check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
 
 /*
  * Add the stalls (unresponsive workers, hung jobs and abandoned transactions) to the result. Call
- * this after check_ready_jobs() has counted the jobs waiting on each.
+ * this after problem_check_ready_jobs() has counted the jobs waiting on each.
  */
 void
-report_stalls(ProblemScan *scan)
+problem_report_stalls(ProblemScan *scan)
 {
 	for (int i = 0; i < scan->stalls.list.count; i++)
 	{
@@ -141,7 +141,7 @@ report_stalls(ProblemScan *scan)
  * describe_release_reason() in explain_job.c.
  */
 void
-check_unrunnable_jobs(ProblemScan *scan)
+problem_check_unrunnable_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, n.name, n.jobs, n.since, n.no_handler::int::bigint, n.job_id,"
@@ -185,7 +185,7 @@ check_unrunnable_jobs(ProblemScan *scan)
 					   " the cause, or cancel these jobs.",
 					   spi_text(i, 1), which);
 			last_problem(scan)->job_id = spi_int64(i, 6);
-			attach_error(last_problem(scan), i, 7);
+			problem_attach_error(last_problem(scan), i, 7);
 		}
 		set_problem_details(scan, i);
 		/* The results are incomplete, because the query misses jobs that are currently ready. */

@@ -4,8 +4,8 @@
 
 #include "monitoring/problem_scan.h"
 
-extern void check_ready_jobs(ProblemScan *scan, const QueueStats *stats);
-extern void report_stalls(ProblemScan *scan);
-extern void check_unrunnable_jobs(ProblemScan *scan);
+extern void problem_check_ready_jobs(ProblemScan *scan, const QueueStats *stats);
+extern void problem_report_stalls(ProblemScan *scan);
+extern void problem_check_unrunnable_jobs(ProblemScan *scan);
 
 #endif

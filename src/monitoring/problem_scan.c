@@ -59,7 +59,7 @@ find_problem_for_job(const List *jobs, int64 job_id, int problem)
 
 /* Return the elements of an SPI bigint[] value, and their count in *n. It must have no nulls. */
 const int64 *
-get_id_array_column(uint64 row, int column, int *n)
+problem_query_ids(uint64 row, int column, int *n)
 {
 	bool isnull;
 	ArrayType *array = DatumGetArrayTypeP(spi_value(row, column, &isnull));
@@ -70,7 +70,7 @@ get_id_array_column(uint64 row, int column, int *n)
 
 /* Link a dead job to the most recent problem. The first one linked is shown as the example. */
 void
-attach_dead_job(ProblemScan *scan, int64 job_id, const char *error)
+problem_attach_dead_job(ProblemScan *scan, int64 job_id, const char *error)
 {
 	Reason *problem = last_problem(scan);
 
@@ -115,7 +115,7 @@ set_problem_details(ProblemScan *scan, uint64 row)
 
 /* Add the first line of the error in an SPI result to a problem, unless it is null. */
 void
-attach_error(Reason *problem, uint64 row, int column)
+problem_attach_error(Reason *problem, uint64 row, int column)
 {
 	bool isnull;
 	Datum error = spi_value(row, column, &isnull);

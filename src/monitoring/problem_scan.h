@@ -33,10 +33,10 @@ typedef struct ProblemScan
 extern Reason *last_problem(ProblemScan *scan);
 extern List *link_job_to_problem(List *jobs, int64 job_id, int problem);
 extern int find_problem_for_job(const List *jobs, int64 job_id, int problem);
-extern const int64 *get_id_array_column(uint64 row, int column, int *n);
-extern void attach_dead_job(ProblemScan *scan, int64 job_id, const char *error);
+extern const int64 *problem_query_ids(uint64 row, int column, int *n);
+extern void problem_attach_dead_job(ProblemScan *scan, int64 job_id, const char *error);
 extern uint64 run_problem_query(ProblemScan *scan, SpiStatement *statement, TimestampTz time);
 extern void set_problem_details(ProblemScan *scan, uint64 row);
-extern void attach_error(Reason *problem, uint64 row, int column);
+extern void problem_attach_error(Reason *problem, uint64 row, int column);
 
 #endif

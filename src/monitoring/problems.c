@@ -131,10 +131,10 @@ problems_explain_group(ReasonList *list, QueueStats *stats)
 	filter_visible_queues(&scan);
 	spi_begin(&scan.scope);
 	spi_force_index_scans();
-	check_blocked_groups(&scan);
-	check_retrying_groups(&scan);
+	problem_check_blocked_groups(&scan);
+	problem_check_retrying_groups(&scan);
 	if (scan.has_cool_downs)
-		check_group_cool_downs(&scan);
+		problem_check_group_cool_downs(&scan);
 	spi_end(&scan.scope);
 	sort_problems(&scan.list);
 	if (scan.list.count > 0)
@@ -160,7 +160,7 @@ emit_problem_row(ReturnSetInfo *rsinfo, const Reason *problem)
 
 	values[0] = CStringGetTextDatum(problem->kind);
 	set_text_column(values, nulls, 1, problem->queue);
-	values[2] = CStringGetTextDatum(severity_names[kind->severity]);
+	values[2] = CStringGetTextDatum(problem_severity_names[kind->severity]);
 	set_text_column(values, nulls, 5, problem->key);
 	nulls[6] = problem->njobs == 0;
 	values[6] = Int64GetDatum(problem->njobs);
@@ -209,30 +209,30 @@ find_problems(ProblemScan *scan, bool all_queues)
 	}
 	spi_begin(&scan->scope);
 	spi_force_index_scans();
-	check_blocked_groups(scan);
-	summarize_unlisted_groups(scan);
-	check_retrying_groups(scan);
+	problem_check_blocked_groups(scan);
+	problem_summarize_unlisted_groups(scan);
+	problem_check_retrying_groups(scan);
 	if (scan->has_cool_downs)
-		check_group_cool_downs(scan);
-	check_dead_jobs(scan, check_schedules(scan));
+		problem_check_group_cool_downs(scan);
+	problem_check_dead_jobs(scan, problem_check_schedules(scan));
 	if (scan->npending > 0)
 	{
-		check_stuck_jobs(scan);
-		check_dependency_cycles(scan);
-		check_open_batches(scan);
+		problem_check_stuck_jobs(scan);
+		problem_check_dependency_cycles(scan);
+		problem_check_open_batches(scan);
 	}
-	check_unrunnable_jobs(scan);
-	check_lost_jobs(scan);
+	problem_check_unrunnable_jobs(scan);
+	problem_check_lost_jobs(scan);
 	spi_end(&scan->scope);
 	explain_handler_problems(&scan->list, scan->queue_ids);
 	stalls_detect(&scan->stalls, scan->stats, scan->nqueues, scan->now);
 	for (int i = 0; i < scan->nqueues; i++)
 	{
-		check_ready_jobs(scan, &scan->stats[i]);
-		check_retrying_jobs(scan, &scan->stats[i]);
-		check_lost_leases(scan, scan->stats[i].queue);
+		problem_check_ready_jobs(scan, &scan->stats[i]);
+		problem_check_retrying_jobs(scan, &scan->stats[i]);
+		problem_check_lost_leases(scan, scan->stats[i].queue);
 	}
-	report_stalls(scan);
+	problem_report_stalls(scan);
 	if (all_queues)
 		explain_storage(&scan->list, scan->db, scan->min_wait);
 	sort_problems(&scan->list);
@@ -262,8 +262,9 @@ problems_count(DbSlot *db)
 		if (count == NULL)
 		{
 			count = palloc(sizeof(ProblemCount));
-			*count = (ProblemCount){queue, problem->kind,
-									severity_names[problem_kinds[problem->rank].severity], 0};
+			*count =
+				(ProblemCount){queue, problem->kind,
+							   problem_severity_names[problem_kinds[problem->rank].severity], 0};
 			counts = lappend(counts, count);
 		}
 		count->nproblems++;
