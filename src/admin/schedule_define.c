@@ -21,6 +21,7 @@
 #include "admin/schedules.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/jsonb_push.h"
 #include "base/limits.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
@@ -29,8 +30,8 @@
 #include "transaction/xact.h"
 
 /*
- * Parameter numbers for the SQL statements in this file: first the arguments of schedule(), then
- * the values that we compute.
+ * Parameter numbers for the SQL statements in this file: first the arguments of schedule() that
+ * precede the job options, then the values that we compute.
  */
 enum
 {
@@ -44,33 +45,45 @@ enum
 	ARG_JITTER,
 	ARG_ENABLED,
 	ARG_ON_CONFLICT,
+	FIRST_OPTION_ARG,
 
 	/* The SQL statements don't use on_conflict, so its position is reused for the owner. */
 	PARAM_OWNER = ARG_ON_CONFLICT,
-	ARG_JOB_NAME,
-	ARG_PRIORITY,
-	ARG_EXPIRES_IN,
-	ARG_MAX_ATTEMPTS,
-	ARG_TIMEOUT,
-	ARG_COST,
-	ARG_HEADERS,
-	ARG_GROUP_KEY,
-	NUM_ARGS,
-	PARAM_ENABLED = NUM_ARGS,
+	PARAM_OPTIONS,
+	PARAM_ENABLED,
 	PARAM_NEXT_RUN,
 	PARAM_NOW,
 	PARAM_VERSION,
 	NUM_PARAMS
 };
 
-/* Columns that are set from the arguments, and the matching parameter expressions. */
+/* An argument of schedule() that is stored in schedule.options and passed on to enqueue(). */
+typedef struct JobOption
+{
+	const char *argname;
+	const char *key; /* the argument's name in enqueue() */
+	Oid type;
+	int64 min; /* for an integer, or an interval in microseconds */
+	int64 max; /* likewise, or the length of a text in bytes */
+} JobOption;
+
+/* The arguments of schedule() from FIRST_OPTION_ARG on, in order. */
+static const JobOption job_options[] = {
+	{"job_name", "name", TEXTOID, 0, JOBQ_MAX_NAME},
+	{"priority", "priority", INT4OID, PG_INT16_MIN, PG_INT16_MAX},
+	{"expires_in", "expires_in", INTERVALOID, 1000, JOBQ_MAX_DELAY_USECS},
+	{"max_attempts", "max_attempts", INT4OID, 1, JOBQ_MAX_ATTEMPTS},
+	{"timeout", "timeout", INTERVALOID, 1000, JOBQ_MAX_DELAY_USECS},
+	{"cost", "cost", INT4OID, 0, PG_INT32_MAX},
+	{"headers", "headers", JSONBOID, 0, 0},
+	{"group_key", "group_key", TEXTOID, 0, JOBQ_MAX_NAME},
+};
+
+/* Columns that are set from the arguments, and the matching parameters. */
 #define SCHEDULE_COLUMNS_SQL                                                                     \
 	"name, cron, queue_id, payload, timezone, missed, overlap, jitter, declared_enabled, owner," \
 	" options"
-#define SCHEDULE_PARAMS_SQL                                                                     \
-	"$1, $2, $3, $4, $5, $6, $7, $8, $9, $10,"                                                  \
-	" jsonb_build_object('name', $11, 'priority', $12, 'expires_in', $13, 'max_attempts', $14," \
-	" 'timeout', $15, 'cost', $16, 'headers', $17, 'group_key', $18)"
+#define SCHEDULE_PARAMS_SQL "$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11"
 #define UNIQUE_KEY_SQL SCHEDULE_KEY_SQL("$1")
 
 /* The parsed arguments of schedule(). */
@@ -107,18 +120,7 @@ typedef struct ExistingSchedule
 	}
 #define SCHEDULE_PARAM_TYPES                                                                       \
 	TEXTOID, TEXTOID, INT4OID, JSONBOID, TEXTOID, TEXTOID, TEXTOID, INTERVALOID, BOOLOID, TEXTOID, \
-		TEXTOID, INT4OID, INTERVALOID, INT4OID, INTERVALOID, INT4OID, JSONBOID, TEXTOID, BOOLOID,  \
-		TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID
-
-/* Execute a SCHEDULE_STATEMENT. Requires spi_begin(). */
-static uint64
-execute_statement(ScheduleDefinition *def, SpiStatement *statement)
-{
-	/* Store intervals in a format that other sessions parse correctly under any IntervalStyle. */
-	(void) set_config_option("IntervalStyle", "postgres", PGC_USERSET, PGC_S_SESSION,
-							 GUC_ACTION_SAVE, true, 0, false);
-	return spi_run(statement, def->values, def->nulls);
-}
+		JSONBOID, BOOLOID, TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID
 
 static void
 set_param(ScheduleDefinition *def, int position, Datum value)
@@ -147,21 +149,57 @@ get_enum_arg(FunctionCallInfo fcinfo, int argno, const char *argname, const char
 					errmsg("invalid value for %s: \"%s\"", argname, value), errhint("%s", hint)));
 }
 
-/* Validate the job's payload and options. Raises 22004, 22023 or JQ004. */
-static void
-check_job_args(FunctionCallInfo fcinfo, QueueInfo *queue)
+/* Format an interval so that other sessions parse it correctly under any IntervalStyle. */
+static char *
+format_interval(Datum interval)
 {
-	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
-	queue_check_json(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD), "payload");
-	(void) arg_text(fcinfo, ARG_JOB_NAME, "job_name", JOBQ_MAX_NAME);
-	(void) arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
-	(void) arg_int32_range(fcinfo, ARG_PRIORITY, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
-	(void) arg_int32_range(fcinfo, ARG_MAX_ATTEMPTS, "max_attempts", 0, 1, JOBQ_MAX_ATTEMPTS);
-	(void) arg_interval(fcinfo, ARG_TIMEOUT, "timeout", 0, 1000, JOBQ_MAX_DELAY_USECS);
-	(void) arg_interval(fcinfo, ARG_EXPIRES_IN, "expires_in", 0, 1000, JOBQ_MAX_DELAY_USECS);
-	(void) arg_int32_range(fcinfo, ARG_COST, "cost", 1, 0, PG_INT32_MAX);
-	(void) arg_interval(fcinfo, ARG_JITTER, "jitter", 0, 0, JOBQ_MAX_LEASE_USECS);
-	queue_check_json(queue, arg_json_object(fcinfo, ARG_HEADERS, "headers"), "headers");
+	int nestlevel = NewGUCNestLevel();
+	char *result;
+
+	(void) set_config_option("IntervalStyle", "postgres", PGC_USERSET, PGC_S_SESSION,
+							 GUC_ACTION_SAVE, true, 0, false);
+	result = DatumGetCString(DirectFunctionCall1(interval_out, interval));
+	AtEOXact_GUC(true, nestlevel);
+	return result;
+}
+
+/* Validate job_options[], and return the value for schedule.options. Raises 22023 or JQ004. */
+static Jsonb *
+parse_job_options(FunctionCallInfo fcinfo, QueueInfo *queue)
+{
+	JsonbInState state = {0};
+
+	jsonb_push(&state, WJB_BEGIN_OBJECT);
+	for (int i = 0; i < lengthof(job_options); i++)
+	{
+		const JobOption *option = &job_options[i];
+		const char *argname = option->argname;
+		int argno = FIRST_OPTION_ARG + i;
+
+		if (arg_is_null(fcinfo, argno))
+			jsonb_push_json(&state, option->key, NULL);
+		else if (option->type == TEXTOID)
+			jsonb_push_string(&state, option->key,
+							  text_to_cstring(arg_text(fcinfo, argno, argname, option->max)));
+		else if (option->type == INT4OID)
+			jsonb_push_number(&state, option->key,
+							  arg_int32_range(fcinfo, argno, argname, 0, option->min, option->max));
+		else if (option->type == INTERVALOID)
+		{
+			(void) arg_interval(fcinfo, argno, argname, 0, option->min, option->max);
+			jsonb_push_string(&state, option->key, format_interval(PG_GETARG_DATUM(argno)));
+		}
+		else if (option->type == JSONBOID)
+		{
+			Jsonb *object = arg_json_object(fcinfo, argno, argname);
+
+			queue_check_json(queue, object, argname);
+			jsonb_push_json(&state, option->key, object);
+		}
+		else
+			elog(ERROR, "schedule option \"%s\" has unsupported type %u", argname, option->type);
+	}
+	return jsonb_push_finish(&state, WJB_END_OBJECT);
 }
 
 /* Validate all arguments and fill in *def. */
@@ -173,7 +211,7 @@ parse_schedule_args(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 	QueueInfo *queue;
 
 	memset(def->nulls, 'n', sizeof(def->nulls));
-	for (int i = 0; i < NUM_ARGS; i++)
+	for (int i = 0; i < FIRST_OPTION_ARG; i++)
 		if (!PG_ARGISNULL(i))
 			set_param(def, i, PG_GETARG_DATUM(i));
 	def->on_conflict = arg_on_conflict(fcinfo, ARG_ON_CONFLICT, CONFLICT_REPLACE, false);
@@ -206,7 +244,10 @@ parse_schedule_args(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 	set_param(def, PARAM_OWNER, CStringGetTextDatum(GetUserNameFromId(GetUserId(), false)));
 	queue = privileges_require_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
 	set_param(def, ARG_QUEUE, Int32GetDatum(queue->id));
-	check_job_args(fcinfo, queue);
+	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
+	queue_check_json(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD), "payload");
+	(void) arg_interval(fcinfo, ARG_JITTER, "jitter", 0, 0, JOBQ_MAX_LEASE_USECS);
+	set_param(def, PARAM_OPTIONS, JsonbPGetDatum(parse_job_options(fcinfo, queue)));
 }
 
 /*
@@ -250,7 +291,7 @@ find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old
 		schedule_permission_error(
 			name, "A schedule with this name already exists on a queue that you do not "
 				  "manage. Choose a different name.");
-	exists = execute_statement(def, lock ? &find_locked : &query) > 0;
+	exists = spi_run(lock ? &find_locked : &query, def->values, def->nulls) > 0;
 	if (exists)
 	{
 		old->unchanged = DatumGetBool(spi_value(0, 1, &isnull));
@@ -315,12 +356,12 @@ write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz
 	static SpiStatement upsert = SCHEDULE_STATEMENT(
 		"INSERT INTO jobq_internal.schedule AS s"
 		" (" SCHEDULE_COLUMNS_SQL ", enabled, next_run, finished, created, changed, version, queue)"
-		" VALUES (" SCHEDULE_PARAMS_SQL ", $19, nullif($20, 'infinity'), $19 AND $20 = 'infinity',"
-		" $21, $21, $22, (SELECT name FROM jobq_internal.queue WHERE id = $3))"
+		" VALUES (" SCHEDULE_PARAMS_SQL ", $12, nullif($13, 'infinity'), $12 AND $13 = 'infinity',"
+		" $14, $14, $15, (SELECT name FROM jobq_internal.queue WHERE id = $3))"
 		" ON CONFLICT (name, version) DO UPDATE SET (" SCHEDULE_COLUMNS_SQL
 		") = (" SCHEDULE_PARAMS_SQL "),"
-		" enabled = $19, next_run = excluded.next_run, finished = excluded.finished,"
-		" queue = excluded.queue, changed = $21, version = s.version + 1, last_error = NULL,"
+		" enabled = $12, next_run = excluded.next_run, finished = excluded.finished,"
+		" queue = excluded.queue, changed = $14, version = s.version + 1, last_error = NULL,"
 		" earlier_jobs = CASE WHEN $7 = 'skip' AND (s.overlap, s.queue_id) <> ($7, $3)"
 		" THEN ARRAY(SELECT j.id FROM jobq_internal.job j WHERE j.id = ANY (s.earlier_jobs"
 		" || ARRAY(SELECT r.job_id FROM jobq_internal.schedule_run r WHERE r.schedule = $1))"
@@ -346,8 +387,8 @@ write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz
 	set_param(def, PARAM_NOW, TimestampTzGetDatum(clock_now()));
 	set_param(def, PARAM_VERSION, Int64GetDatum(old->version));
 	spi_begin(&scope);
-	(void) execute_statement(def, &upsert);
-	(void) execute_statement(def, &mark_outdated);
+	(void) spi_run(&upsert, def->values, def->nulls);
+	(void) spi_run(&mark_outdated, def->values, def->nulls);
 	spi_end(&scope);
 	if (!TIMESTAMP_IS_NOEND(next))
 		scheduler_request_task(TASK_FIRE_SCHEDULES, next);
