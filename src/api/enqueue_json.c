@@ -4,8 +4,9 @@
  *		Converts JSON options to enqueue() arguments; jobq._enqueue() and jobq._enqueue_json().
  *
  * The client libraries, spawn(), schedules and the outbox all describe a job as a JSON object whose
- * keys are enqueue() argument names. We get the names and types from the catalog, so this file
- * needs no change for a new argument. Each caller lists only the arguments that it disallows.
+ * keys are enqueue() argument names. We get the names and types from the catalog, but only for the
+ * first NUM_ENQUEUE_ARGS arguments, so a new one is accepted once it has an ARG_ constant in
+ * enqueue_template.h. Each caller lists only the arguments that it disallows.
  *
  * Strings are parsed like SQL literals, using the session's settings. Code that stores an object or
  * sends it to another server must therefore write intervals with IntervalStyle postgres, as pg_dump
