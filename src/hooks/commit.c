@@ -33,8 +33,8 @@
 #include "jobs/workflows/step.h"
 #include "shmem/executor_slots.h"
 #include "shmem/group_joins.h"
-#include "shmem/hanging_commits.h"
-#include "shmem/stalled_commits.h"
+#include "shmem/lease_grace.h"
+#include "shmem/retention_hold.h"
 #include "shmem/test_clock.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/async_commit.h"
@@ -77,7 +77,7 @@ after_commit(void)
 	group_joins_unpublish();
 	installation_at_xact_end(true);
 	async_commit_at_xact_end(true);
-	stalled_commits_unregister();
+	lease_grace_unregister_commit();
 	rate_at_commit();
 	dependency_at_commit();
 	xact_at_commit(); /* publish jobs before the events that refer to them */
@@ -93,7 +93,7 @@ after_abort(void)
 	id_clear_inflight();
 	installation_at_xact_end(false);
 	async_commit_at_xact_end(false);
-	stalled_commits_unregister();
+	lease_grace_unregister_commit();
 	rate_at_abort(InvalidSubTransactionId);
 	xact_at_abort();
 	event_at_xact_end(false);
@@ -106,7 +106,7 @@ reset_deferred_state(void)
 {
 	commit_wait_end();
 	test_transaction_reset();
-	hanging_commits_unregister();
+	retention_hold_unregister_commit();
 	dependency_reset();
 	deferred_list_reset(&referenced_jobs);
 	deferred_list_reset(&jobs_to_erase);
@@ -138,7 +138,7 @@ handle_xact_event(XactEvent event)
 			event_precommit();
 			installation_precommit();
 			if (TransactionIdIsValid(GetTopTransactionIdIfAny()))
-				stalled_commits_register(xact_get_db_slot());
+				lease_grace_register_commit(xact_get_db_slot());
 			break;
 		case XACT_EVENT_PRE_PREPARE:
 			xact_check_prepare();

@@ -23,7 +23,7 @@
 #include "utils/guc.h"
 
 #include "hooks/outbox_receiver.h"
-#include "shmem/stalled_commits.h"
+#include "shmem/lease_grace.h"
 
 /* Wait until the synchronous standbys, if any, have flushed everything that we have. */
 static void
@@ -36,9 +36,9 @@ wait_for_standby(void)
 							 true, 0, false);
 	HOLD_INTERRUPTS();
 	if (db)
-		stalled_commits_register(db);
+		lease_grace_register_commit(db);
 	SyncRepWaitForLSN(GetFlushRecPtr(NULL), false);
-	stalled_commits_unregister();
+	lease_grace_unregister_commit();
 	RESUME_INTERRUPTS();
 	AtEOXact_GUC(true, nest_level);
 	CHECK_FOR_INTERRUPTS();

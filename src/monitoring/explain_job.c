@@ -43,7 +43,7 @@
 #include "monitoring/reason.h"
 #include "shmem/claim_cursor.h"
 #include "shmem/group_joins.h"
-#include "shmem/stalled_commits.h"
+#include "shmem/lease_grace.h"
 #include "store/job_outcome.h"
 #include "store/store_entry_scan.h"
 #include "store/store_group.h"
@@ -270,7 +270,7 @@ describe_lease(ExplainJobState *es)
 
 	if (until >= es->now)
 		add_reason(es, "lease", "Its lease expires at %s.", reason_format_time(until));
-	else if ((pid = stalled_commits_find(es->db, &since)) != 0)
+	else if ((pid = lease_grace_find_stalled_commit(es->db, &since)) != 0)
 		add_reason(es, "stalled_commit",
 				   "Its lease expired at %s, but no job is reclaimed while a commit is stalled. The"
 				   " session with PID %d has been committing since %s; see jobq.problems().",

@@ -53,7 +53,7 @@
 #include "monitoring/problems.h"
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
-#include "shmem/stalled_commits.h"
+#include "shmem/lease_grace.h"
 #include "shmem/worker_reports.h"
 
 PG_FUNCTION_INFO_V1(jobq_problems);
@@ -82,7 +82,7 @@ static void
 check_stalled_commits(ProblemScan *scan)
 {
 	TimestampTz since;
-	int pid = stalled_commits_find(scan->db, &since);
+	int pid = lease_grace_find_stalled_commit(scan->db, &since);
 	PGPROC *proc = BackendPidGetProc(pid);
 
 	if (proc == NULL)

@@ -35,7 +35,7 @@
 #include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "shmem/lease_extension.h"
-#include "shmem/stalled_commits.h"
+#include "shmem/lease_grace.h"
 #include "shmem/worker_reports.h"
 #include "store/ids_and_tokens.h"
 #include "store/store_lease_lock.h"
@@ -501,7 +501,7 @@ expired_lease_reclaim_for_queue(DbSlot *db, QueueInfo *queue, int max, bool incl
 	else if (next > now || (now < not_before && not_before - now <= ERROR_BACKOFF_USECS))
 		return 0;
 	not_before = now + SCAN_INTERVAL_USECS;
-	stalled_commits_hold_leases(db);
+	lease_grace_renew_if_stalled(db);
 	*first_seq = min_int64(*first_seq, id_allocate(db));
 	if (!subtransaction_run(reclaim_queue_leases, &args, &error))
 	{

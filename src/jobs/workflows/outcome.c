@@ -39,7 +39,7 @@
 
 #include "base/clock.h"
 #include "jobs/workflows/outcome.h"
-#include "shmem/hanging_commits.h"
+#include "shmem/retention_hold.h"
 #include "store/ids_and_tokens.h"
 #include "store/store_dependency.h"
 #include "store/store_entry_scan.h"
@@ -84,7 +84,7 @@ outcome_schedule_cleanup(TaskId task)
 TimestampTz
 outcome_retain_until(DbSlot *db)
 {
-	return hanging_commits_last_seen(db) + OUTCOME_RETENTION_USECS;
+	return retention_hold_last_needed(db) + OUTCOME_RETENTION_USECS;
 }
 
 /* Insert an outcome row, and start its retention period. If *table is NULL, open the table. */
@@ -309,7 +309,7 @@ outcome_precommit(bool prepare)
 	if (dependency_actions.nitems == 0 && referenced_jobs.nitems == 0)
 		return;
 	now = clock_now();
-	hanging_commits_register(xact_get_db_slot(), now);
+	retention_hold_register_commit(xact_get_db_slot(), now);
 	for (int i = 0; i < dependency_actions.nitems; i++)
 	{
 		DependencyAction *action = DEPENDENCY_ACTION(i);

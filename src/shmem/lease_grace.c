@@ -1,13 +1,13 @@
 /*-------------------------------------------------------------------------
  *
- * stalled_commits.c
+ * lease_grace.c
  *		Keeps leases from expiring while commits are stalled.
  *
  * A commit stalls if the disk doesn't respond, or if a synchronous standby is away. A worker then
  * can't report its finished jobs, because it is waiting for its previous report. That is not the
  * jobs' fault, so we treat the stall as an outage for as long as it lasts.
  *
- * Only commits that use jobq count. Unlike in hanging_commits.c, what matters here is the real time
+ * Only commits that use jobq count. Unlike in retention_hold.c, what matters here is the real time
  * that a client has been waiting, so we don't use the test clock.
  *
  *-------------------------------------------------------------------------
@@ -18,7 +18,7 @@
 #include "utils/timestamp.h"
 
 #include "base/compat.h"
-#include "shmem/stalled_commits.h"
+#include "shmem/lease_grace.h"
 
 #define STALLED_COMMIT_MS 5000
 
@@ -26,7 +26,7 @@ static CommitWait *my_wait = NULL;
 
 /* Register the current transaction, which is about to write its commit record. Cannot fail. */
 void
-stalled_commits_register(DbSlot *db)
+lease_grace_register_commit(DbSlot *db)
 {
 	my_wait = &jobq_commit_waits[backend_index_compat()];
 	my_wait->db = db;
@@ -52,7 +52,7 @@ stalled_since(CommitWait *wait, TimestampTz now)
  * the scheduler.
  */
 void
-stalled_commits_unregister(void)
+lease_grace_unregister_commit(void)
 {
 	if (my_wait == NULL)
 		return;
@@ -68,7 +68,7 @@ stalled_commits_unregister(void)
  * server's clock. Returns 0 if there is none.
  */
 int
-stalled_commits_find(DbSlot *db, TimestampTz *since)
+lease_grace_find_stalled_commit(DbSlot *db, TimestampTz *since)
 {
 	TimestampTz now = GetCurrentTimestamp();
 	int pid = 0;
@@ -90,10 +90,10 @@ stalled_commits_find(DbSlot *db, TimestampTz *since)
 
 /* Call this before reclaiming expired leases. It renews their grace period during a stall. */
 void
-stalled_commits_hold_leases(DbSlot *db)
+lease_grace_renew_if_stalled(DbSlot *db)
 {
 	TimestampTz since;
 
-	if (stalled_commits_find(db, &since) != 0)
+	if (lease_grace_find_stalled_commit(db, &since) != 0)
 		shmem_record_outage(db);
 }

@@ -1,10 +1,11 @@
 /*-------------------------------------------------------------------------
  *
- * hanging_commits.c
- *		Detects commits that hang, for example while the synchronous standby is down.
+ * retention_hold.c
+ *		Keeps outcomes and history from being deleted while a commit hangs.
  *
- * Such a commit's rows become visible long after they were written, when it is too late for the
- * commit to write anything else. Commits for which this matters register here while they run.
+ * A commit can hang while the synchronous standby is down, for example. Its rows then become
+ * visible long after they were written, when it is too late for the commit to write anything else.
+ * Commits that finish or reference jobs register here while they run; see outcome_retain_until().
  *
  *-------------------------------------------------------------------------
  */
@@ -15,7 +16,7 @@
 
 #include "base/clock.h"
 #include "base/compat.h"
-#include "shmem/hanging_commits.h"
+#include "shmem/retention_hold.h"
 
 #define HANG_THRESHOLD_USECS (15 * USECS_PER_MINUTE)
 
@@ -23,7 +24,7 @@ static RunningCommit *my_commit = NULL;
 
 /* Register the current transaction, which is about to commit. Cannot fail. */
 void
-hanging_commits_register(DbSlot *db, TimestampTz now)
+retention_hold_register_commit(DbSlot *db, TimestampTz now)
 {
 	my_commit = &jobq_running_commits[backend_index_compat()];
 	my_commit->db = db;
@@ -48,7 +49,7 @@ commit_is_hung(RunningCommit *commit, TimestampTz now)
 
 /* Unregister the current transaction, if it was registered. Cannot fail. */
 void
-hanging_commits_unregister(void)
+retention_hold_unregister_commit(void)
 {
 	TimestampTz now;
 
@@ -66,7 +67,7 @@ hanging_commits_unregister(void)
  * one is still hung, or 0 if it has never happened.
  */
 TimestampTz
-hanging_commits_last_seen(DbSlot *db)
+retention_hold_last_needed(DbSlot *db)
 {
 	TimestampTz now = clock_now();
 	TimestampTz last;
