@@ -160,6 +160,8 @@ fi
 check 'C format (clang-format)' c_format
 check 'C (cppcheck)' analyze src
 check 'C (cppcheck, -DJOBQ_DEBUG)' analyze -DJOBQ_DEBUG "${debug_files[@]}"
+# Without a value for CLOCK_BOOTTIME, cppcheck would skip the code for Linux.
+check 'C in tools/web (cppcheck)' analyze --library=posix -DCLOCK_BOOTTIME=7 tools/web
 check 'shell (shellcheck)' "$venv/bin/shellcheck" --format=gcc "${shell_files[@]}"
 check 'Perl format (perltidy)' perl_format --assert-tidy --outfile=/dev/null
 check 'Python format (ruff)' "$venv/bin/ruff" format --check --output-format=concise "${python_files[@]}"
