@@ -26,43 +26,24 @@ const PARAM_CONVERTERS = {
 	'bigint[]': arrayConverter(integerParam),
 };
 
-type SqlType = keyof typeof PARAM_CONVERTERS;
+export type SqlType = keyof typeof PARAM_CONVERTERS;
 
 // Maps each option name to the name and type of its SQL argument.
 export type OptionTable = Record<string, [name: string, type: SqlType]>;
 
-type SqlArgument = [name: string, type: SqlType, text: string];
+export type SqlArgument = [name: string, type: SqlType, text: string];
 
-// Builds an OptionTable from option names grouped by SQL type. Argument names are in snake_case.
+export const sqlName = (option: string) =>
+	option.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
+
+// Builds an OptionTable from option names grouped by SQL type.
 export function defineOptions(byType: Partial<Record<SqlType, string[]>>): OptionTable {
-	const sqlName = (option: string) =>
-		option.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 	return Object.fromEntries(
 		Object.entries(byType).flatMap(([type, options]) =>
 			options.map((option) => [option, [sqlName(option), type as SqlType]]),
 		),
 	);
 }
-
-export const ENQUEUE_OPTIONS = defineOptions({
-	int: ['priority', 'maxAttempts', 'cost'],
-	interval: ['delay', 'timeout', 'expiresIn', 'uniqueFor', 'maxDelay', 'groupLease'],
-	timestamptz: ['runAt'],
-	text: ['groupKey', 'uniqueKey', 'onConflict', 'afterDead'],
-	jsonb: ['headers'],
-	bigint: ['batch'],
-	'text[]': ['groupKeys', 'uniqueKeys'],
-	'int[]': ['costs'],
-	'bigint[]': ['after'],
-});
-
-export const SCHEDULE_OPTIONS = defineOptions({
-	text: ['name', 'timezone', 'missed', 'overlap', 'groupKey', 'onConflict'],
-	int: ['priority', 'maxAttempts', 'cost'],
-	interval: ['timeout', 'expiresIn', 'jitter'],
-	jsonb: ['headers'],
-	boolean: ['enabled'],
-});
 
 // A test compares these with the arguments of jobq.create_queue().
 export const QUEUE_OPTIONS = defineOptions({
@@ -115,20 +96,4 @@ export function appendNamedArguments(
 		call += `, ${name} => $${values.length}::text::${type}`;
 	}
 	return call;
-}
-
-// Converts a job's options to the JSON object that jobq._enqueue() and jobq.spawn() expect.
-export function encodeJobOptions({
-	headers,
-	...options
-}: {
-	headers?: unknown;
-}): Record<string, unknown> {
-	// Replace lone surrogates, as drivers do for text parameters. The server rejects them in JSON.
-	const toEntry = ([name, , value]: SqlArgument) =>
-		[name, Buffer.from(value).toString()] as const;
-	const entries = toSqlArguments(options, ENQUEUE_OPTIONS).map(toEntry);
-	if (headers == null) return Object.fromEntries(entries);
-	serializeValue(headers, 'headers'); // called only for validation
-	return { ...Object.fromEntries(entries), headers };
 }

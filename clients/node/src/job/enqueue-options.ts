@@ -1,5 +1,14 @@
-// The public option types for enqueueing and scheduling jobs.
+// The options for enqueueing and scheduling jobs: their public types, and their conversion to SQL.
 
+import {
+	defineOptions,
+	sqlName,
+	toSqlArguments,
+	type OptionTable,
+	type SqlArgument,
+	type SqlType,
+} from '../db/sql-arguments';
+import { serializeValue } from '../db/storable';
 import type { Interval } from '../db/types';
 
 /**
@@ -146,4 +155,65 @@ export interface ScheduleOptions extends Pick<
 	 * `'keep'` leaves it unchanged, and `'error'` fails with SQLSTATE 42710.
 	 */
 	onConflict?: 'replace' | 'keep' | 'error';
+}
+
+// 'default' and 'derived' options can be set on a job definition, the latter as a function of the
+// payload. 'schedule' options apply to schedules too, and 'unique' ones require a unique key.
+type Trait = 'default' | 'derived' | 'schedule' | 'unique';
+
+// Each enqueue option's SQL type and traits.
+const OPTIONS: Record<keyof (EnqueueOptions & EnqueueManyOptions), [SqlType, ...Trait[]]> = {
+	priority: ['int', 'default', 'schedule'],
+	delay: ['interval', 'default'],
+	runAt: ['timestamptz'],
+	groupKey: ['text', 'derived', 'schedule'],
+	uniqueKey: ['text', 'derived'],
+	onConflict: ['text', 'default', 'unique'],
+	uniqueFor: ['interval', 'default', 'unique'],
+	maxDelay: ['interval', 'default', 'unique'],
+	maxAttempts: ['int', 'default', 'schedule'],
+	timeout: ['interval', 'default', 'schedule'],
+	expiresIn: ['interval', 'default', 'schedule'],
+	headers: ['jsonb', 'schedule'],
+	after: ['bigint[]'],
+	afterDead: ['text'],
+	batch: ['bigint'],
+	groupLease: ['interval'],
+	cost: ['int', 'derived', 'schedule'],
+	costs: ['int[]'],
+	groupKeys: ['text[]'],
+	uniqueKeys: ['text[]'],
+};
+
+export function optionsWith(trait: Trait): string[] {
+	return Object.entries(OPTIONS).flatMap(([option, row]) => (row.includes(trait) ? option : []));
+}
+
+export const ENQUEUE_OPTIONS: OptionTable = Object.fromEntries(
+	Object.entries(OPTIONS).map(([option, [type]]) => [option, [sqlName(option), type]]),
+);
+
+export const SCHEDULE_OPTIONS: OptionTable = {
+	...Object.fromEntries(optionsWith('schedule').map((name) => [name, ENQUEUE_OPTIONS[name]])),
+	...defineOptions({
+		text: ['name', 'timezone', 'missed', 'overlap', 'onConflict'],
+		interval: ['jitter'],
+		boolean: ['enabled'],
+	}),
+};
+
+// Converts a job's options to the JSON object that jobq._enqueue() and jobq.spawn() expect.
+export function encodeJobOptions({
+	headers,
+	...options
+}: {
+	headers?: unknown;
+}): Record<string, unknown> {
+	// Replace lone surrogates, as drivers do for text parameters. The server rejects them in JSON.
+	const toEntry = ([name, , value]: SqlArgument) =>
+		[name, Buffer.from(value).toString()] as const;
+	const entries = toSqlArguments(options, ENQUEUE_OPTIONS).map(toEntry);
+	if (headers == null) return Object.fromEntries(entries);
+	serializeValue(headers, 'headers'); // called only for validation
+	return { ...Object.fromEntries(entries), headers };
 }

@@ -10,11 +10,123 @@ from .._literals import AfterDead, Missed, OnConflict, OnExisting, Overlap
 from .._text import Interval
 
 
-class ScheduleOptions(TypedDict, total=False):
-    """Options for a cron schedule and the jobs that it enqueues."""
+class _JobOptions(TypedDict, total=False):
+    """What definitions, schedules and every kind of enqueue accept."""
+
+    priority: int
+    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
+    max_attempts: int
+    """The maximum number of attempts, including the first.
+
+    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
+    unless changed.
+    """
+    timeout: Interval
+    """The time limit for each attempt, after which the attempt fails.
+
+    Defaults to the queue's timeout, if it has one.
+    """
+    expires_in: Interval
+    """The job's time to live (TTL): it expires if it is still waiting after this time.
+
+    Must be longer than any delay. By default, jobs do not expire.
+    """
+
+
+class _EnqueueOptions(_JobOptions, total=False):
+    """What definitions and every kind of enqueue accept."""
+
+    delay: Interval
+    """How long to wait before the job can start.
+
+    Defaults to no delay. Cannot be combined with `run_at`.
+    """
+    on_conflict: OnConflict
+    """What happens if the unique key is taken:
+
+    - `"keep"` (the default) returns the existing job's ID.
+    - `"replace"` updates the waiting job's content and start time. If that job is running or has
+      begun a workflow, a new job is added instead.
+    - `"error"` fails with SQLSTATE 42710.
+    - `"skip"` adds nothing, and returns 0 as the ID.
+    """
+    unique_for: Interval
+    """How long the unique key stays reserved after the enqueue, even if the job finishes sooner.
+
+    Use it to throttle jobs. Requires a unique key.
+    """
+
+
+class _Destination(TypedDict, total=False):
+    """What schedules and every kind of enqueue accept."""
 
     queue: str
     """The queue to use instead of the definition's queue."""
+    group_key: Key
+    """The job's group, up to 256 bytes.
+
+    Within a queue, jobs with the same key run one at a time in commit order (a FIFO group), unless
+    the queue sets `group_concurrency`. Defaults to no group.
+    """
+
+
+class _CallOptions(_Destination, _EnqueueOptions, total=False):
+    """What every kind of enqueue accepts."""
+
+    run_at: Time
+    """The earliest time at which the job can start.
+
+    Text must be ISO 8601 with an offset. A past time means now. Cannot be combined with `delay`.
+    """
+    group_lease: Interval
+    """The lease duration for the job's group, used if this job is the first in the lease.
+
+    Defaults to the group's or queue's setting.
+    """
+
+
+class _OneValueOptions(TypedDict, total=False):
+    """The options for which `enqueue_many` takes a list instead."""
+
+    headers: Mapping[str, Any]
+    """The job's metadata, such as a trace or tenant ID, stored as a JSON object.
+
+    Handlers read it from `job.headers`.
+    """
+    cost: int
+    """How much each attempt counts against the queue's and group's rate limits. Defaults to 1."""
+
+
+class _DebounceOptions(TypedDict, total=False):
+    """What definitions accept, but child jobs do not."""
+
+    max_delay: Interval
+    """The limit on how long repeated `"replace"` enqueues can postpone a job, counted from its
+    first enqueue.
+
+    Use it to bound debouncing. Defaults to no limit.
+    """
+
+
+class _DependencyOptions(_DebounceOptions, total=False):
+    """What every kind of enqueue accepts, except that of child jobs."""
+
+    after: Iterable[int]
+    """The IDs of the jobs that this job depends on, from any queue.
+
+    It stays pending until all of them have completed.
+    """
+    after_dead: AfterDead
+    """What happens if a dependency finishes without completing: `"wait"` (the default) leaves this
+    job pending, `"cancel"` cancels it, and `"run"` treats the dependency as completed.
+    """
+    batch: int
+    """The batch to add the job to, using the ID from `open_batch`."""
+
+
+class ScheduleOptions(_Destination, _JobOptions, _OneValueOptions, total=False):
+    """Options for a cron schedule and the jobs that it enqueues."""
+
     timezone: str
     """The time zone of the cron expression, such as `"Europe/Berlin"`. Defaults to UTC."""
     missed: Missed
@@ -27,42 +139,11 @@ class ScheduleOptions(TypedDict, total=False):
 
     `overlap="skip"` cannot be combined with `missed="all"`.
     """
-    priority: int
-    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
-    max_attempts: int
-    """The maximum number of attempts, including the first.
-
-    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
-    unless changed.
-    """
-    group_key: Key
-    """The job's group, up to 256 bytes.
-
-    Within a queue, jobs with the same key run one at a time in commit order (a FIFO group), unless
-    the queue sets `group_concurrency`. Defaults to no group.
-    """
-    timeout: Interval
-    """The time limit for each attempt, after which the attempt fails.
-
-    Defaults to the queue's timeout, if it has one.
-    """
-    expires_in: Interval
-    """The job's time to live (TTL): it expires if it is still waiting after this time.
-
-    Must be longer than any delay. By default, jobs do not expire.
-    """
-    headers: Mapping[str, Any]
-    """The job's metadata, such as a trace or tenant ID, stored as a JSON object.
-
-    Handlers read it from `job.headers`.
-    """
     jitter: Interval
     """The maximum random delay added to each scheduled job, to spread the load.
 
     Defaults to none.
     """
-    cost: int
-    """How much each attempt counts against the queue's and group's rate limits. Defaults to 1."""
     enabled: bool
     """Whether the schedule enqueues jobs.
 
@@ -74,241 +155,46 @@ class ScheduleOptions(TypedDict, total=False):
     """
 
 
-class DefaultOptions(TypedDict, total=False):
+class DefaultOptions(_EnqueueOptions, _DebounceOptions, total=False):
     """Options for a job definition.
 
     Enqueue options set here are defaults that a call can override.
     """
 
-    priority: int
-    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
-    delay: Interval
-    """How long to wait before the job can start.
-
-    Defaults to no delay. Cannot be combined with `run_at`.
-    """
-    max_attempts: int
-    """The maximum number of attempts, including the first.
-
-    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
-    unless changed.
-    """
-    timeout: Interval
-    """The time limit for each attempt, after which the attempt fails.
-
-    Defaults to the queue's timeout, if it has one.
-    """
-    expires_in: Interval
-    """The job's time to live (TTL): it expires if it is still waiting after this time.
-
-    Must be longer than any delay. By default, jobs do not expire.
-    """
     group_key: Callable[[Any], Key | None]
     """Computes the job's group key from its payload. Return `None` for no group."""
     unique_key: Callable[[Any], Key | None]
     """Computes the job's deduplication key from its payload. Return `None` for no key."""
-    on_conflict: OnConflict
-    """What happens if the unique key is taken:
-
-    - `"keep"` (the default) returns the existing job's ID.
-    - `"replace"` updates the waiting job's content and start time. If that job is running or has
-      begun a workflow, a new job is added instead.
-    - `"error"` fails with SQLSTATE 42710.
-    - `"skip"` adds nothing, and returns 0 as the ID.
-    """
-    unique_for: Interval
-    """How long the unique key stays reserved after the enqueue, even if the job finishes sooner.
-
-    Use it to throttle jobs. Requires a unique key.
-    """
-    max_delay: Interval
-    """The limit on how long repeated `"replace"` enqueues can postpone a job, counted from its
-    first enqueue.
-
-    Use it to bound debouncing. Defaults to no limit.
-    """
     cost: Callable[[Any], int | None]
     """Computes the job's rate limit cost from its payload. Return `None` for the default of 1."""
 
 
-class ManyOptions(TypedDict, total=False):
+class ManyOptions(_CallOptions, _DependencyOptions, total=False):
     """Options for `enqueue_many`.
 
     Most options apply to every job, but some take a list with one value per payload.
     """
 
-    queue: str
-    """The queue to use instead of the definition's queue."""
-    priority: int
-    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
-    delay: Interval
-    """How long to wait before the job can start.
-
-    Defaults to no delay. Cannot be combined with `run_at`.
-    """
-    run_at: Time
-    """The earliest time at which the job can start.
-
-    Text must be ISO 8601 with an offset. A past time means now. Cannot be combined with `delay`.
-    """
-    group_key: Key
-    """The job's group, up to 256 bytes.
-
-    Within a queue, jobs with the same key run one at a time in commit order (a FIFO group), unless
-    the queue sets `group_concurrency`. Defaults to no group.
-    """
     group_keys: Sequence[Key | None]
     """The group key of each job, in payload order. Use `None` for a job without a group."""
     unique_keys: Sequence[Key | None]
     """The unique key of each job, in payload order. Use `None` for a job without a key."""
-    max_attempts: int
-    """The maximum number of attempts, including the first.
-
-    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
-    unless changed.
-    """
-    timeout: Interval
-    """The time limit for each attempt, after which the attempt fails.
-
-    Defaults to the queue's timeout, if it has one.
-    """
-    expires_in: Interval
-    """The job's time to live (TTL): it expires if it is still waiting after this time.
-
-    Must be longer than any delay. By default, jobs do not expire.
-    """
     headers: Sequence[Mapping[str, Any] | None]
     """The headers of each job, in payload order."""
-    on_conflict: OnConflict
-    """What happens if the unique key is taken:
-
-    - `"keep"` (the default) returns the existing job's ID.
-    - `"replace"` updates the waiting job's content and start time. If that job is running or has
-      begun a workflow, a new job is added instead.
-    - `"error"` fails with SQLSTATE 42710.
-    - `"skip"` adds nothing, and returns 0 as the ID.
-    """
-    unique_for: Interval
-    """How long the unique key stays reserved after the enqueue, even if the job finishes sooner.
-
-    Use it to throttle jobs. Requires a unique key.
-    """
-    max_delay: Interval
-    """The limit on how long repeated `"replace"` enqueues can postpone a job, counted from its
-    first enqueue.
-
-    Use it to bound debouncing. Defaults to no limit.
-    """
-    after: Iterable[int]
-    """The IDs of the jobs that this job depends on, from any queue.
-
-    It stays pending until all of them have completed.
-    """
-    after_dead: AfterDead
-    """What happens if a dependency finishes without completing: `"wait"` (the default) leaves this
-    job pending, `"cancel"` cancels it, and `"run"` treats the dependency as completed.
-    """
-    batch: int
-    """The batch to add the job to, using the ID from `open_batch`."""
-    group_lease: Interval
-    """The lease duration for the job's group, used if this job is the first in the lease.
-
-    Defaults to the group's or queue's setting.
-    """
     costs: Sequence[int | None]
     """The cost of each job, in payload order."""
 
 
-class ChildOptions(TypedDict, total=False):
+class ChildOptions(_CallOptions, _OneValueOptions, total=False):
     """Options for `job.run()` and `job.run_many()`. They apply to every child job."""
 
-    queue: str
-    """The queue to use instead of the definition's queue."""
-    priority: int
-    """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
-    delay: Interval
-    """How long to wait before the job can start.
-
-    Defaults to no delay. Cannot be combined with `run_at`.
-    """
-    run_at: Time
-    """The earliest time at which the job can start.
-
-    Text must be ISO 8601 with an offset. A past time means now. Cannot be combined with `delay`.
-    """
-    group_key: Key
-    """The job's group, up to 256 bytes.
-
-    Within a queue, jobs with the same key run one at a time in commit order (a FIFO group), unless
-    the queue sets `group_concurrency`. Defaults to no group.
-    """
-    max_attempts: int
-    """The maximum number of attempts, including the first.
-
-    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
-    unless changed.
-    """
-    timeout: Interval
-    """The time limit for each attempt, after which the attempt fails.
-
-    Defaults to the queue's timeout, if it has one.
-    """
-    expires_in: Interval
-    """The job's time to live (TTL): it expires if it is still waiting after this time.
-
-    Must be longer than any delay. By default, jobs do not expire.
-    """
-    headers: Mapping[str, Any]
-    """The job's metadata, such as a trace or tenant ID, stored as a JSON object.
-
-    Handlers read it from `job.headers`.
-    """
-    group_lease: Interval
-    """The lease duration for the job's group, used if this job is the first in the lease.
-
-    Defaults to the group's or queue's setting.
-    """
-    cost: int
-    """How much each attempt counts against the queue's and group's rate limits. Defaults to 1."""
     unique_key: Key
     """The key that deduplicates jobs, up to 256 bytes.
 
     While a job is waiting or running, no other job with its key is added to the queue. See
     `on_conflict`. If a job with another name has the key, the call fails with SQLSTATE 22023.
     """
-    on_conflict: OnConflict
-    """What happens if the unique key is taken:
-
-    - `"keep"` (the default) returns the existing job's ID.
-    - `"replace"` updates the waiting job's content and start time. If that job is running or has
-      begun a workflow, a new job is added instead.
-    - `"error"` fails with SQLSTATE 42710.
-    - `"skip"` adds nothing, and returns 0 as the ID.
-    """
-    unique_for: Interval
-    """How long the unique key stays reserved after the enqueue, even if the job finishes sooner.
-
-    Use it to throttle jobs. Requires a unique key.
-    """
 
 
-class Options(ChildOptions, total=False):
+class Options(ChildOptions, _DependencyOptions, total=False):
     """Options for `enqueue` and `open_batch`. They override the definition's defaults."""
-
-    max_delay: Interval
-    """The limit on how long repeated `"replace"` enqueues can postpone a job, counted from its
-    first enqueue.
-
-    Use it to bound debouncing. Defaults to no limit.
-    """
-    after: Iterable[int]
-    """The IDs of the jobs that this job depends on, from any queue.
-
-    It stays pending until all of them have completed.
-    """
-    after_dead: AfterDead
-    """What happens if a dependency finishes without completing: `"wait"` (the default) leaves this
-    job pending, `"cancel"` cancels it, and `"run"` treats the dependency as completed.
-    """
-    batch: int
-    """The batch to add the job to, using the ID from `open_batch`."""
