@@ -55,27 +55,10 @@ for (const [kind, state, loop] of [
 			for (let i = 0; ; i++) await job.step('s' + i, () => i.b.c).catch(() => {});
 		});`,
 	],
-	['errors slowly', 'suspended', "for (;;) await job.suspend('nap').catch(() => sleep(500));"],
 ]) {
 	test(`an endless loop that swallows ${kind} frees its slot`, (t) =>
 		runAlone(t, loop, { state }));
 }
-
-test('slow branches of a failed fan-out are not mistaken for an endless loop', (t) => {
-	const handler = `let open = 0;
-		process.on('exit', () => { process.exitCode = open; });
-		await Promise.allSettled(Array.from({ length: 30 }, async (_, i) => {
-			const delay = i === 0 ? 1 : i % 2 ? 50 : 5200;
-			open++;
-			try {
-				await job.step('a' + i, () => sleep(delay).then(() => i || i.b.c));
-				await job.step('b' + i, () => i);
-			} finally {
-				open--;
-			}
-		}));`;
-	return runAlone(t, handler, { state: 'delayed' });
-});
 
 test('a step with nested steps is not run again by a retry loop', async (t) => {
 	const job = defineJob('nested', { queue: await queue(t) });

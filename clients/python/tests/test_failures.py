@@ -8,16 +8,12 @@ import contextlib
 import pickle
 import threading
 
-import psycopg
 import pytest
 from conftest import until, working
 
 import jobq
 from jobq._job import lifecycle, unwinding
 from jobq.testing import run_all
-
-# Python complains when it closes a coroutine that swallows GeneratorExit.
-abandons = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 
 
 def fail(error):
@@ -161,11 +157,10 @@ def test_step_error_that_is_retrieved_late_fails_the_attempt(db, queue, jobs):
 CALLS = {
     "mistake": lambda job: job.step("same", int),
     "final failure": lambda job: job.step("charge", lambda: jobq.Discard("no")),
-    "suspension": lambda job: job.suspend("paid"),
 }
 
 
-@pytest.mark.parametrize("call", ["mistake", "final failure"])
+@pytest.mark.parametrize("call", CALLS)
 def test_endless_loop_with_except_exception_marks_the_job_dead(db, queue, jobs, call):
     @jobq.job(queue=queue)
     def plain(_, job):
@@ -179,41 +174,21 @@ def test_endless_loop_with_except_exception_marks_the_job_dead(db, queue, jobs, 
     assert jobs.column("attempt") == [1]
 
 
-@contextlib.asynccontextmanager
-async def transaction():
-    async with await psycopg.AsyncConnection.connect(autocommit=True) as db, db.transaction():
-        yield db
-
-
-@abandons
-@pytest.mark.parametrize("tx", [None, transaction])
-@pytest.mark.parametrize("call", CALLS)
-def test_async_loop_that_catches_everything_is_abandoned(db, queue, jobs, call, tx):
-    @jobq.job(queue=queue, tx=tx)
-    async def stubborn(loops, job):
-        while loops:
-            with contextlib.suppress(BaseException):
-                await CALLS[call](job)
-
-    stubborn.enqueue_many(db, [True, False])
-    with working(stubborn, queues={queue: 1}):
-        assert jobs.states() == ["suspended" if call == "suspension" else "dead", "completed"]
-
-
-@abandons
-def test_slow_loop_that_catches_everything_is_abandoned(db, queue, jobs, monkeypatch):
-    monkeypatch.setattr(unwinding, "LATE_REFUSAL_TIME", 0.1)
+def test_async_loop_that_catches_everything_is_logged_and_slowed(db, queue, caplog):
+    done = threading.Event()
 
     @jobq.job(queue=queue)
-    async def stubborn(loops, job):
-        while loops:
+    async def stubborn(_, job):
+        while not done.is_set():
             with contextlib.suppress(BaseException):
                 await job.suspend("paid")
-            await asyncio.sleep(0.05)
 
-    stubborn.enqueue_many(db, [True, False])
-    with working(stubborn, queues={queue: 1}):
-        assert jobs.states() == ["suspended", "completed"]
+    stubborn.enqueue(db, None)
+    with working(stubborn):
+        try:
+            until(lambda: "keeps catching BaseException" in caplog.text)
+        finally:
+            done.set()
 
 
 def test_sync_loop_that_catches_everything_is_logged_and_slowed(db, queue, caplog):

@@ -4,10 +4,8 @@
 // nothing is saved, so retrying the dead job runs the failed step again.
 
 import { sqlstate } from '../db/database';
-import type { Awaitable } from '../db/types';
+import type { Awaitable, MaybeObject } from '../db/types';
 import { joinTruncated } from './error-text';
-import type { Lifecycle } from './lifecycle';
-import type { ChildFailed, StepFailed } from './outcomes';
 import { serializeResult, type SerializedResult } from './step-result';
 
 // A failure is saved as a step of its own, which also restores the job's attempts.
@@ -16,11 +14,19 @@ export const FAILURE_PREFIX = 'jobq.failed:';
 const MAX_MESSAGE_BYTES = 2000;
 const IN_FAILED_TRANSACTION = '25P02';
 
+// What jobq keeps on a StepFailed or ChildFailed, hidden from the handler.
 export interface FinalFailure {
-	error: StepFailed | ChildFailed; // what the handler receives
-	original: unknown; // what the job's error will be if that leaves the handler
+	original: unknown; // what the job's error will be if this one leaves the handler
 	unsaved: unknown; // the value to save, or null if an earlier run has saved it
 	mayRepeat: boolean; // whether the step runs again if the handler retries it at once
+	isFinal: boolean; // whether the job dies if this error leaves the handler
+	isHandled?: boolean; // the handler has gone on from it, which also makes it final
+}
+
+const FAILURE = Symbol('jobq.failure');
+
+export function failureOf(error: unknown): FinalFailure | undefined {
+	return (error as MaybeObject)?.[FAILURE] as FinalFailure | undefined;
 }
 
 interface StepStore {
@@ -35,39 +41,36 @@ export function failureMessage(error: unknown): string {
 }
 
 export class FinalFailures {
-	#recent = new Map<string, FinalFailure>(); // those that the handler has not gone on from
-	#handled = new Map<string, Error>(); // all others
+	#errors = new Map<string, Error>(); // by step name
 	#saving: Promise<void> = Promise.resolve();
-	#lifecycle;
 	#store;
 
-	constructor(lifecycle: Lifecycle, store: StepStore) {
-		this.#lifecycle = lifecycle;
+	constructor(store: StepStore) {
 		this.#store = store;
 	}
 
 	// Records a failure that the handler is about to receive, and returns its error.
-	add(name: string, failure: FinalFailure): Error {
-		this.#recent.set(name, failure);
-		return failure.error;
+	add(name: string, error: Error, failure: FinalFailure): Error {
+		this.#errors.set(name, Object.defineProperty(error, FAILURE, { value: failure }));
+		return error;
 	}
 
 	// Call this before a step starts. Throws its earlier failure, unless it may be retried.
 	checkRetry(name: string): void {
-		if (this.#handled.has(name)) throw this.#handled.get(name)!;
-		const failure = this.#recent.get(name);
-		if (failure?.mayRepeat === false) throw failure.error;
-		this.#recent.delete(name);
+		const error = this.#errors.get(name);
+		const failure = failureOf(error);
+		if (failure && (failure.isHandled || !failure.mayRepeat)) throw error!;
+		this.#errors.delete(name);
 	}
 
 	// Call this before the handler goes on with a new step, a wait or a checkpoint.
 	save(): Promise<void> {
-		for (const [name, failure] of this.#recent) {
-			this.#handled.set(name, failure.error);
-			this.#lifecycle.markHandled(failure.error, failure.original);
+		for (const [name, error] of this.#errors) {
+			const failure = failureOf(error)!;
+			if (failure.isHandled) continue;
+			failure.isHandled = failure.isFinal = true;
 			this.#saving = this.#saving.then(() => this.#saveOne(name, failure));
 		}
-		this.#recent.clear();
 		return this.#saving;
 	}
 

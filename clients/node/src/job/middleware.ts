@@ -114,7 +114,7 @@ export function runJobMiddleware(
 	const runHandler = async () => {
 		let value;
 		try {
-			value = await run.insideHandler(work);
+			value = await run.scopes.insideHandler(work);
 		} catch (cause) {
 			throw run.settle(true, cause) === 'timeout' ? timedOut({ cause }) : cause;
 		}
@@ -123,9 +123,9 @@ export function runJobMiddleware(
 	};
 	const isFailure = () => run.outcome === 'failed' || run.outcome === 'timeout';
 	const onError = (error: unknown) => run.settle(true, error);
-	return run
+	return run.scopes
 		.outsideHandler(() => runMiddleware(chain, job, runHandler, isFailure, onError))
 		.catch((error: unknown) => {
-			throw run.originalError(error); // middleware can have steps too
+			throw run.failures.originalError(error); // middleware can have steps too
 		});
 }

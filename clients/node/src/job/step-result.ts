@@ -40,10 +40,13 @@ export function unserializableValue(error: unknown): object {
 	};
 }
 
-// Saves the error in run.fatalError, so that the job fails even if the handler catches the error.
+// Saves the error in run.failures.fatalError, so that the job fails even if the handler catches the error.
 function recordFatalError(run: Lifecycle, name: string, reason: string, cause?: unknown): Error {
 	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
-	return (run.fatalError ??= new WorkflowError(`${text}: ${reason}`, cause ? { cause } : {}));
+	return (run.failures.fatalError ??= new WorkflowError(
+		`${text}: ${reason}`,
+		cause ? { cause } : {},
+	));
 }
 
 // Calls store() with the result's JSON text, and returns that text.

@@ -127,7 +127,10 @@ class InlineRunner implements JobWriter {
 			this.#running = null;
 			await (handler.tx && !run.isOver ? rollBack() : release().catch(rollBack));
 			if (!run.isOver)
-				await this.#recordError(run, run.fatalError ?? validateOutcome(run, error));
+				await this.#recordError(
+					run,
+					run.failures.fatalError ?? validateOutcome(run, error),
+				);
 			return;
 		}
 		await release().catch(rollBack);
@@ -171,7 +174,11 @@ class InlineRunner implements JobWriter {
 		const { backoff } = this.#definitions.forJob(run)!;
 		const { retry, retryIn: delay } = planRetry(backoff, run, error, this.#log);
 		const send = (retryIn: SqlValue) =>
-			this.#finish(run, FAIL_SQL, [errorText(error, run.errorHint), retryIn, `${retry}`]);
+			this.#finish(run, FAIL_SQL, [
+				errorText(error, run.failures.errorHint),
+				retryIn,
+				`${retry}`,
+			]);
 		// Write the buffered updates before the savepoint, so that they survive a rollback.
 		await this.#writeUpdates(run);
 		await this.queryValue('SAVEPOINT jobq_fail');

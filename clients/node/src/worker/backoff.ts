@@ -20,9 +20,9 @@ export function planRetry(
 	error: unknown,
 	log: WorkerLog,
 ): RetryPlan {
-	if (error instanceof Discard || run.fatalError) return NO_RETRY;
+	if (error instanceof Discard || run.failures.fatalError) return NO_RETRY;
 	// On the last attempt, let the server give up, so that it records the right reason.
-	if (run.failedFinally) return run.isLastAttempt ? QUEUE_BACKOFF : NO_RETRY;
+	if (run.failures.failedFinally) return run.isLastAttempt ? QUEUE_BACKOFF : NO_RETRY;
 	if (error instanceof RetryIn) return { retry: true, retryIn: error.delay };
 	if (!backoff) return QUEUE_BACKOFF;
 	// A step's error comes here again when it leaves the handler, but should count only once. We

@@ -14,7 +14,7 @@ import { LeaseEnded } from '../job/outcomes';
 import { resolveResult } from '../job/resolve-result';
 
 // What a chunk needs to know about a claimed job. JobRun implements it.
-export interface ChunkMember extends Pick<Lifecycle, 'end' | 'handlerUsedSignal'> {
+export interface ChunkMember extends Pick<Lifecycle, 'end' | 'scopes'> {
 	readonly attempt: number;
 	readonly maxAttempts: number;
 	readonly nextInGroup: this | null;
@@ -153,8 +153,8 @@ export class JobChunk<Run extends ChunkMember> {
 			const results = await resolveResult(this.handler.run(payloads, jobs));
 			// At shutdown, one job's signal can cut short the work of all.
 			const { runs } = this;
-			if (runs.some((member) => member.handlerUsedSignal))
-				for (const member of runs) member.handlerUsedSignal = true;
+			if (runs.some((member) => member.scopes.handlerUsedSignal))
+				for (const member of runs) member.scopes.handlerUsedSignal = true;
 			return results;
 		};
 		const outcomes = this.#context.runInAsyncScope(call);

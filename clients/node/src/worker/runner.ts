@@ -310,7 +310,7 @@ export class JobRunner {
 			run.end('timeout');
 			this.#logFailure(run, run.timeoutMessage(), { err: new Error(`${run} timed out`) });
 			const fail = () =>
-				run.fatalError
+				run.failures.fatalError
 					? this.#reportFatalError(run)
 					: this.results.fail(run, run.timeoutMessage());
 			if (run.lockedByTx) run.onUnlocked = fail;
@@ -394,7 +394,7 @@ export class JobRunner {
 		else if (outcome === 'released') {
 			const reason = run.presumedLost ? LEASE_NOT_RENEWED : 'the worker has stopped';
 			this.results.release(run, { reason });
-		} else if (run.fatalError) this.#reportFatalError(run);
+		} else if (run.failures.fatalError) this.#reportFatalError(run);
 		else this.#reportError(run, value);
 		return outcome;
 	}
@@ -406,14 +406,14 @@ export class JobRunner {
 	}
 
 	#reportFatalError(run: JobRun): void {
-		const text = errorText(run.fatalError);
-		this.#logFailure(run, text, { err: run.fatalError });
+		const text = errorText(run.failures.fatalError);
+		this.#logFailure(run, text, { err: run.failures.fatalError });
 		this.results.fail(run, text, { retry: false });
 	}
 
 	#reportError(run: JobRun, error: unknown): void {
 		const isExplicit = error instanceof RetryIn || error instanceof Discard;
-		const text = errorText(error, run.errorHint);
+		const text = errorText(error, run.failures.errorHint);
 		this.#logFailure(run, text, isExplicit ? {} : { err: error });
 		const { backoff } = this.findDefinition(run)!;
 		this.results.fail(run, text, planRetry(backoff, run, error, this.#log));
@@ -422,7 +422,7 @@ export class JobRunner {
 	#logFailure(run: JobRun, text: string, fields: LogFields): void {
 		const maxAttempts = run.attempt + run.attemptLimit - run.attemptsUsed;
 		const failed = `failed on attempt ${run.attempt} of ${maxAttempts}`;
-		const hint = run.errorHint === null ? '' : `. ${run.errorHint}`;
+		const hint = run.failures.errorHint === null ? '' : `. ${run.failures.errorHint}`;
 		this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)[0]}${hint}`, fields);
 	}
 

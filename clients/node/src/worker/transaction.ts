@@ -240,7 +240,7 @@ class JobTransaction implements JobWriter {
 			const isSuspension = run.state === 'suspending' && isRunEnded(error);
 			if (isSuspension && !hasReturned) return run.outcome as 'suspended' | 'cancelled';
 			const failure = isSuspension ? new Error(SWALLOWED_SUSPENSION_MESSAGE) : error;
-			if (run.hasRunningSteps) await this.#outlastSteps(run, failure);
+			if (run.scopes.hasRunningSteps) await this.#outlastSteps(run, failure);
 			throw failure;
 		}
 	}

@@ -90,6 +90,9 @@ class StepFailed(Discard):
         step: The name that was passed to `job.step`.
     """
 
+    __slots__ = ("_jobq_failure",)  # a slot, so that pickle and vars() leave it out
+    _jobq_failure: Any
+
     def __init__(self, step: str, message: str) -> None:
         self.step = step
         super().__init__(step, message)  # pickle calls the constructor with these
@@ -169,6 +172,9 @@ class ChildFailed(Exception):
     Attributes:
         children: A `Child` for each payload, in order, including those that completed.
     """
+
+    __slots__ = ("_jobq_failure",)
+    _jobq_failure: Any
 
     def __init__(self, name: str, children: list[Child]) -> None:
         self.children = children

@@ -281,9 +281,9 @@ class HandlerProcess {
 		if ('result' in message) this.#pendingRun?.resolve(deserializeResult(message.result));
 		else if ('error' in message) {
 			const error = deserializeError(message.error);
-			if (error instanceof WorkflowError) lifecycle.fatalError ??= error;
-			lifecycle.failedFinally = message.failedFinally;
-			lifecycle.errorHint = message.errorHint;
+			if (error instanceof WorkflowError) lifecycle.failures.fatalError ??= error;
+			lifecycle.failures.failedFinally = message.failedFinally;
+			lifecycle.failures.errorHint = message.errorHint;
 			this.#pendingRun?.reject(error);
 		} else {
 			const { call, args, callId } = message;

@@ -4,7 +4,7 @@
 // random ID in the property jobq.
 
 import type { AbortReason } from '../../job/job';
-import type { Lifecycle } from '../../job/lifecycle';
+import type { Failures } from '../../job/failures';
 import type { JobFields, JobStore } from '../../job/running-job';
 import type { SerializedResult } from '../../job/step-result';
 import type { SerializedError } from './error-serialization';
@@ -45,7 +45,7 @@ export interface RunMessage {
 // The result is null if the handler returned undefined.
 export type HandlerOutcome =
 	| { result: SerializedResult | null }
-	| ({ error: SerializedError } & Pick<Lifecycle, 'failedFinally' | 'errorHint'>);
+	| ({ error: SerializedError } & Pick<Failures, 'failedFinally' | 'errorHint'>);
 
 export type WorkerMessage =
 	| RunMessage

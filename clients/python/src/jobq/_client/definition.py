@@ -32,7 +32,6 @@ from .._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from .._job.payload import PayloadCodec
 from .._job.result_codec import RETURN_NOTHING, ResultCodec, codec_for
 from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
-from .._job.unwinding import until_abandoned
 from .._text import UnreadableJson
 from ..errors import ResultDropped, dropped_reason, raise_if_outcome
 from . import declared_schedules
@@ -43,7 +42,6 @@ T = TypeVar("T")
 Function = Callable[..., Any]
 
 _PAYLOAD_DERIVED_OPTIONS = ("group_key", "unique_key", "cost")
-_SCHEDULABLE_OPTIONS = ("priority", "max_attempts", "timeout", "expires_in", "group_key", "cost")
 _UNIQUE_KEY_OPTIONS = ("on_conflict", "unique_for", "max_delay")
 _OPTION_TYPES = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
 
@@ -304,7 +302,7 @@ class Definition(BaseDefinition[P]):
     def _check_schedule(self) -> None:
         """Raises TypeError if the definition has an option that schedules don't support."""
         for option in (*self._defaults, *self._derived_options):
-            if option not in _SCHEDULABLE_OPTIONS:
+            if option not in ScheduleOptions.__annotations__ or option in _UNIQUE_KEY_OPTIONS:
                 raise TypeError(
                     f'cannot schedule job "{self.name}" because schedules do not support its'
                     f" {option} option: schedule a separate job that enqueues it"
@@ -501,7 +499,7 @@ class Definition(BaseDefinition[P]):
         raise_if_outcome(value)
         if not run.returned_awaitable:
             return value
-        return run.call_handler_async(until_abandoned, run, _await_result, value)
+        return run.call_handler_async(_await_result, value)
 
     def handler_arguments(self, run: JobRun, db: object = None) -> tuple[Any, ...]:
         """Internal: builds the handler's arguments."""

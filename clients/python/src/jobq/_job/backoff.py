@@ -23,9 +23,9 @@ def plan_retry(run: JobRun, error: BaseException, text: str) -> Fail:
 
     The server validates the delay, and uses the queue's backoff if there is none.
     """
-    if isinstance(error, Discard) or run.fatal_error is not None:
+    if isinstance(error, Discard) or run.failures.fatal_error is not None:
         return Fail(text, retry=False)
-    if run.failed_finally:
+    if run.failures.failed_finally:
         # On the last attempt, let the server give up, so that it records the right reason.
         return Fail(text, retry=run.is_last_attempt)
     if isinstance(error, RetryIn) and error.delay is not None:

@@ -6,13 +6,13 @@ nothing is saved, so retrying the dead job runs the failed step again.
 
 from __future__ import annotations
 
+import dataclasses
 import threading
 from collections.abc import Awaitable, Callable
-from typing import Any, NamedTuple
+from typing import Any
 
 from ..errors import ChildFailed, StepFailed, sqlstate
 from .error_text import error_message, join_truncated
-from .lifecycle import Lifecycle
 from .unwinding import raise_unchained
 
 # A failure is saved as a step of its own, which also restores the job's attempts.
@@ -22,11 +22,23 @@ MAX_MESSAGE_BYTES = 2000
 _IN_FAILED_TRANSACTION = "25P02"
 
 
-class FinalFailure(NamedTuple):
-    error: StepFailed | ChildFailed  # what the handler receives
-    original: BaseException  # what the job's error will be if that leaves the handler
-    unsaved: Any  # the value to save, or None if an earlier run has saved it
+@dataclasses.dataclass
+class FinalFailure:
+    """What jobq keeps on a StepFailed or ChildFailed, hidden from the handler."""
+
+    original: BaseException | None  # replaces a StepFailed that leaves the handler
+    unsaved: Any  # the value to save, or None once it is saved
     may_repeat: bool  # whether the step runs again if the handler retries it at once
+    is_final: bool  # whether the job dies if this error leaves the handler
+    is_handled: bool = False  # the handler has gone on from it, which also makes it final
+
+
+def failure_of(error: BaseException | None) -> FinalFailure | None:
+    return getattr(error, "_jobq_failure", None)
+
+
+def is_handled(error: BaseException) -> bool:
+    return (failure := failure_of(error)) is not None and failure.is_handled
 
 
 def failure_message(error: BaseException) -> str:
@@ -35,31 +47,30 @@ def failure_message(error: BaseException) -> str:
 
 
 class FinalFailures:
-    def __init__(self, run: Lifecycle, store_step: Callable[[str, Any], Awaitable[Any]]) -> None:
-        self._run = run
+    def __init__(self, store_step: Callable[[str, Any], Awaitable[Any]]) -> None:
         self._store_step = store_step
-        self._recent: dict[str, FinalFailure] = {}  # those that the handler has not gone on from
-        self._handled: dict[str, Exception] = {}  # all others
-        self._unsaved: dict[str, FinalFailure] = {}  # handled, but not yet stored
+        self._errors: dict[str, StepFailed | ChildFailed] = {}  # by step name
         self._lock = threading.Lock()
 
     @property
     def has_recent(self) -> bool:
-        return bool(self._recent)
-
-    def add(self, name: str, failure: FinalFailure) -> None:
-        """Records a failure that the handler is about to receive."""
+        """Whether there is a failure that the handler has not gone on from."""
         with self._lock:
-            self._recent[name] = failure
+            return not all(map(is_handled, self._errors.values()))
+
+    def add(self, name: str, error: StepFailed | ChildFailed, failure: FinalFailure) -> None:
+        """Records a failure that the handler is about to receive."""
+        error._jobq_failure = failure
+        with self._lock:
+            self._errors[name] = error
 
     def check_retry(self, name: str) -> None:
         """Call this before a step starts. Raises its earlier failure, unless it may be retried."""
         with self._lock:
-            if name in self._handled:
-                raise self._handled[name]
-            if name in self._recent and not self._recent[name].may_repeat:
-                raise self._recent[name].error
-            self._recent.pop(name, None)
+            failure = failure_of(self._errors.get(name))
+            if failure is not None and (failure.is_handled or not failure.may_repeat):
+                raise self._errors[name]
+            self._errors.pop(name, None)
 
     async def save(self) -> None:
         """Call this before the handler goes on with a new step, a wait or a checkpoint.
@@ -68,19 +79,18 @@ class FinalFailures:
         one another instead, cancelling one would affect the others.
         """
         with self._lock:
-            for name, failure in self._recent.items():
-                self._run.mark_handled(failure.error, failure.original)
-                self._handled[name] = failure.error
-                if failure.unsaved is not None:
-                    self._unsaved[name] = failure
-            self._recent.clear()
-            unsaved = self._unsaved.copy()
-        for name, failure in unsaved.items():
+            errors = self._errors.copy()
+            for error in errors.values():
+                error._jobq_failure.is_handled = error._jobq_failure.is_final = True
+        for name, error in errors.items():
+            failure = error._jobq_failure
+            if failure.unsaved is None:
+                continue
             try:
                 await self._store_step(FAILURE_PREFIX + name, failure.unsaved)
-            except Exception as error:
+            except Exception as save_error:
                 # If the step's own SQL error has aborted the transaction, report that error.
-                if sqlstate(error) == _IN_FAILED_TRANSACTION:
-                    raise_unchained(failure.original)
+                if sqlstate(save_error) == _IN_FAILED_TRANSACTION:
+                    raise_unchained(failure.original or error)
                 raise
-            self._unsaved.pop(name, None)
+            failure.unsaved = None

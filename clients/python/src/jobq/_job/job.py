@@ -24,7 +24,7 @@ from .actions import CHECKPOINT_STEP
 from .backoff import would_retry
 from .enqueue_options import ChildOptions
 from .error_text import error_text
-from .final_failures import FAILURE_PREFIX, FinalFailure, failure_message
+from .final_failures import FAILURE_PREFIX, FinalFailure, failure_message, failure_of
 from .lifecycle import run_sync
 from .result_codec import ResultCodec, codec_for
 from .run import BaseDefinition, JobRun, check_definition
@@ -391,9 +391,10 @@ class Job:
     def _step_failed(
         self, name: str, error: StepFailed, original: BaseException, unsaved: str | None
     ) -> Exception:
-        run = self._run
-        run.mark_final(error, original)
-        return run.add_failure(name, FinalFailure(error, original, unsaved, run.may_repeat_step))
+        if (nested := failure_of(original)) is not None:
+            original = nested.original or original
+        failure = FinalFailure(original, unsaved, self._run.scopes.may_repeat_step, is_final=True)
+        return self._run.add_failure(name, error, failure)
 
     @property
     def _used_names(self) -> UsedNames:

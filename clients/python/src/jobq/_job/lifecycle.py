@@ -1,7 +1,7 @@
-"""The lifecycle of one run of a job: its state, its abort, its running steps and how it ended.
+"""The lifecycle of one run of a job: its state, its abort, how it ended and which calls may start.
 
-clients/run-lifecycle.md has the table of states that this file implements. Workers, child
-processes and the test helpers all use it, so that a handler behaves the same in each.
+clients/run-lifecycle.md has the table of states that this file implements. Workers, child processes
+and the test helpers all use it, so that a handler behaves the same in each.
 
 Steps and waits are coroutines, so that sync and async handlers can share them. For a sync handler,
 they block the thread instead of yielding to an event loop, and `run_sync` drives them.
@@ -13,14 +13,13 @@ import abc
 import asyncio
 import concurrent.futures
 import contextlib
-import contextvars
 import functools
 import logging
 import math
 import threading
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Literal, NoReturn, TypeVar
 
 from .._literals import AbortReason, RunOutcome
 from ..errors import (
@@ -32,7 +31,10 @@ from ..errors import (
     Suspended,
     unwrap_exception_group,
 )
-from .unwinding import RefusalCounter, WorkflowError, raise_unchained, slow_down
+from .failures import FailedCall, Failures
+from .final_failures import is_handled
+from .step_scopes import Scope, StepScopes, current_scope
+from .unwinding import MAX_REFUSALS, WorkflowError, raise_unchained, slow_down
 
 T = TypeVar("T")
 RunState = Literal["active", "failing", "suspending", "ended"]
@@ -46,51 +48,6 @@ WAIT_HOLD_TIME = 0.02
 _lock = threading.RLock()
 
 
-class _Scope:
-    """Whose code is running: a step's, or without a step, middleware's. Handlers have no scope."""
-
-    __slots__ = ("interrupted", "may_repeat", "parent", "run", "step", "task", "thread")
-
-    def __init__(self, run: Lifecycle, step: str | None, parent: _Scope | None) -> None:
-        self.run = run
-        self.step = step
-        self.parent = parent
-        self.interrupted = False  # see _interrupt_caller(); also set once the step has finished
-        self.may_repeat = True  # see may_repeat_step
-        self.task: asyncio.Task[Any] | None = None
-        self.thread = threading.get_ident()
-
-
-class _FailedCall(NamedTuple):
-    """A step or wait whose error is not final, and therefore fails the attempt."""
-
-    step: str | None  # None for a wait
-    error: BaseException
-    caller: _Scope | None
-    may_repeat: bool  # whether the handler can retry it in this run
-
-    def hint(self) -> str:
-        """Explains why a job is retried although its handler caught the error."""
-        if self.step is None:
-            return "An error from a wait fails the attempt even if it is caught."
-        return (
-            f'Step "{self.step}" is retried even though the handler tried to go on, because a'
-            " handler can only act on a step's final failure. To give up at once, raise Discard in"
-            " the step, or catch the error inside the step."
-        )
-
-
-_current_scope: contextvars.ContextVar[_Scope | None] = contextvars.ContextVar(
-    "jobq scope", default=None
-)
-
-
-def _enclosing_scopes(scope: _Scope | None) -> Iterator[_Scope]:
-    while scope is not None:
-        yield scope
-        scope = scope.parent
-
-
 def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that never yields to an event loop."""
     try:
@@ -102,26 +59,20 @@ def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
 
 class Lifecycle(abc.ABC):
     __slots__ = (
-        "_failed_calls",
-        "_handled_failures",
-        "_handler_interrupted",
         "_handler_thread",
+        "_is_looping",
         "_is_waiting",
         "_listeners",
-        "_original_errors",
         "_pending_interrupt",
         "_refusals",
-        "_running_steps",
         "_step_failed",
         "abort_reason",
         "attempt_limit",
         "attempts_used",
-        "error_hint",
-        "failed_finally",
-        "fatal_error",
-        "is_abandoned",
+        "failures",
         "may_suspend",
         "outcome",
+        "scopes",
         "state",
         "stuck_after",
     )
@@ -132,20 +83,14 @@ class Lifecycle(abc.ABC):
         self.abort_reason: AbortReason | None = None  # why the handler was asked to stop
         self.attempts_used = attempts_used  # those that count toward the limit, including this one
         self.attempt_limit = attempt_limit
-        self.fatal_error: BaseException | None = None  # marks the job dead, even if it is caught
-        self.failed_finally = False  # the handler has raised a failure that no retry would change
-        self.error_hint: str | None = None  # shown with the handler's error
-        self.is_abandoned = False  # see guard()
+        self.scopes = StepScopes()
+        self.failures = Failures()
         self.may_suspend = False  # the server may have suspended the job, but has not responded
         self.stuck_after = math.inf  # seconds until we log the steps that the run is waiting for
-        self._running_steps: tuple[_Scope, ...] = ()  # includes checkpoints being saved
-        self._failed_calls: tuple[_FailedCall, ...] = ()
-        self._original_errors: dict[Exception, BaseException] | None = None  # see mark_final()
-        self._handled_failures: tuple[BaseException, ...] = ()  # see mark_handled()
-        self._refusals: RefusalCounter | None = None
+        self._refusals = 0  # see guard()
+        self._is_looping = False
         self._step_failed = False  # a step has raised since the last wait
         self._is_waiting = False
-        self._handler_interrupted = False  # see _interrupt_caller()
         self._handler_thread = 0  # the ID of a sync handler's thread
         # Cancels an async handler at its next await, and the task that it would cancel.
         self._pending_interrupt: tuple[asyncio.Handle, asyncio.Task[Any] | None] | None = None
@@ -181,7 +126,7 @@ class Lifecycle(abc.ABC):
             self._restart()
         try:
             value = handler(*args)
-            if self._failed_calls or self.abort_reason or self._handler_interrupted:
+            if self.failures.calls or self.abort_reason or self.scopes.handler_interrupted:
                 self._check_handler_result()
         except BaseException as error:
             run_sync(self._fail(error, is_async=False))
@@ -189,7 +134,7 @@ class Lifecycle(abc.ABC):
         return value
 
     async def call_handler_async(self, handler: Callable[..., Awaitable[T]], *args: Any) -> T:
-        """Like `call_handler`, but for an async handler. See also `until_abandoned`."""
+        """Like `call_handler`, but for an async handler."""
         if self.state == "failing":
             self._restart()
         try:
@@ -198,7 +143,7 @@ class Lifecycle(abc.ABC):
             finally:
                 if self._pending_interrupt is not None:
                     self._withdraw_interrupt()
-            if self._failed_calls or self.abort_reason or self._handler_interrupted:
+            if self.failures.calls or self.abort_reason or self.scopes.handler_interrupted:
                 self._check_handler_result()
         except GeneratorExit:  # the event loop is gone, so we cannot wait
             raise
@@ -209,39 +154,28 @@ class Lifecycle(abc.ABC):
 
     def _restart(self) -> None:
         """The handler's transaction is being retried."""
-        self._failed_calls, self.error_hint = (), None
-        self._handler_interrupted = self.failed_finally = False
+        self.failures.restart()
+        self.scopes.handler_interrupted = False
         self._move("failing", "active")
 
     def _check_handler_result(self) -> None:
-        if self.fatal_error is not None or self.outcome == "timeout":
+        if self.failures.fatal_error is not None or self.outcome == "timeout":
             raise asyncio.CancelledError(self.abort_reason or "failed")
-        if self._failed_calls:
+        if self.failures.calls:
             self._refuse()
         self.check_result()
 
     def check_result(self) -> None:
         """Raises if the current step or handler may have returned an incomplete result."""
-        scope = self._scope
-        if self._failed_calls and scope is not None and self._encloses_failed_call(scope):
+        scope = self.scopes.current
+        if self.failures.calls and scope is not None and self.failures.has_failed_call_in(scope):
             self._refuse()
-        if self._handler_interrupted if scope is None else scope.interrupted:
+        if self.scopes.caller_interrupted:
             raise asyncio.CancelledError(self.abort_reason or "failed")
-
-    def _error_to_report(self, raised: BaseException) -> BaseException:
-        if self.fatal_error is not None:
-            return self.fatal_error
-        error, calls = self._unwrap(raised), self._failed_calls
-        # A handler that was kept from going on, perhaps from undoing its work, must be retried.
-        is_unfinished = self._handler_interrupted or error in self._handled_failures
-        if calls and is_unfinished and not self._is_failed_call(error):
-            self.error_hint = calls[0].hint()
-            return calls[0].error
-        return self.original_error(error)
 
     async def _fail(self, raised: BaseException, is_async: bool) -> None:
         """Waits for the running steps. Raises if another error is to be reported instead."""
-        error = self._error_to_report(raised)
+        error = self.failures.error_to_report(raised, self.scopes.handler_interrupted)
         self._move("active", "failing")
         if self.abort_reason is None:
             try:
@@ -249,7 +183,7 @@ class Lifecycle(abc.ABC):
             finally:
                 # The handler no longer awaits these steps, so it cannot pass an abort on to them.
                 if self.abort_reason is not None:
-                    self._cancel_steps()
+                    self.scopes.cancel_steps(self.abort_reason)
         try:
             if error is not raised:
                 raise_unchained(error)
@@ -263,7 +197,7 @@ class Lifecycle(abc.ABC):
         """
         with _lock:
             if self.state != "ended":
-                if self.fatal_error is not None:
+                if self.failures.fatal_error is not None:
                     self.outcome = "failed"
                 elif error is None:
                     self.outcome = "completed"
@@ -358,171 +292,65 @@ class Lifecycle(abc.ABC):
 
     def raise_aborted(self) -> NoReturn:
         """Unwinds the caller of a checkpoint or child call that has found the job cancelled."""
-        self._interrupt_caller()
+        self.scopes.interrupt_caller()
         raise asyncio.CancelledError(self.abort_reason)
-
-    def _cancel_steps(self) -> None:
-        """Cancels the tasks that are running steps, without interrupting any task's cleanup."""
-        for task in {scope.task for scope in self._running_steps}:
-            if task is not None and not task.cancelling():
-                task.get_loop().call_soon_threadsafe(task.cancel, self.abort_reason)
-
-    # Scopes
-
-    @property
-    def _scope(self) -> _Scope | None:
-        scope = _current_scope.get()
-        return scope if scope is not None and scope.run is self else None
-
-    @property
-    def current_step(self) -> str | None:
-        """The name of the innermost step whose function is running the caller."""
-        scope = self._scope
-        return None if scope is None else scope.step
-
-    @contextlib.contextmanager
-    def outside_handler(self) -> Iterator[None]:
-        """Runs middleware, which may start steps even after the handler has failed."""
-        token = _current_scope.set(_Scope(self, None, None))
-        try:
-            yield
-        finally:
-            _current_scope.reset(token)
 
     # Failures
 
     def fail_fatally(self, message: str, cause: BaseException | None = None) -> NoReturn:
         """Marks the job dead for a mistake in its code, even if the handler catches the error."""
         with _lock:
-            if self.fatal_error is None:
-                self.fatal_error = WorkflowError(message)
-                self.fatal_error.__cause__ = cause
-            self._interrupt_caller()
+            if self.failures.fatal_error is None:
+                self.failures.fatal_error = WorkflowError(message)
+                self.failures.fatal_error.__cause__ = cause
+            self.scopes.interrupt_caller()
             self._notify()
-            raise self.fatal_error
-
-    def mark_final(self, error: StepFailed | ChildFailed, original: BaseException) -> None:
-        """Records that the job must die with `original` if `error` leaves the handler."""
-        with _lock:
-            originals = self._original_errors = self._original_errors or {}
-            if isinstance(original, StepFailed):  # from a nested step
-                original = originals.get(original, original)
-            originals[error] = original
-
-    def mark_handled(self, error: StepFailed | ChildFailed, original: BaseException) -> None:
-        """Records that the handler has gone on from a failure, which makes it final."""
-        self.mark_final(error, original)
-        with _lock:
-            self._handled_failures += (error,)
+            raise self.failures.fatal_error
 
     def check_rethrow(self, raised: BaseException) -> None:
         """Fails the attempt if the current step re-raises a failure that it has not yet undone."""
-        scope = self._scope
+        scope = self.scopes.current
         assert scope is not None
-        if self._unwrap(raised) in self._handled_failures and self._encloses_failed_call(scope):
+        if is_handled(self.failures.unwrap(raised)) and self.failures.has_failed_call_in(scope):
             self._refuse()
-
-    def original_error(self, error: BaseException) -> BaseException:
-        """Undoes the replacement of an error by StepFailed, now that nothing can act on it."""
-        originals = self._original_errors or {}
-        if not (isinstance(error, StepFailed | ChildFailed) and error in originals):
-            return error
-        self.failed_finally = True
-        return originals[error]
-
-    def clear_errors(self) -> None:
-        """Drops the errors, whose tracebacks hold the handler's locals in reference cycles."""
-        self.fatal_error = self._original_errors = None
-        self._failed_calls = self._handled_failures = ()
 
     def step_failure(self, raised: BaseException) -> BaseException | None:
         """Returns the current step's own failure, which is the only kind that can be final.
 
         Returns None for a request to snooze or exit, or a result of the run stopping.
         """
-        scope = self._scope
+        scope = self.scopes.current
         assert scope is not None
         if self._is_stopped or scope.interrupted:
             return None
-        error = unwrap_exception_group(self._error_of_call(scope.step, raised))
+        error = unwrap_exception_group(self.failures.error_of_call(scope.step, raised))
         is_failure = isinstance(error, Exception) and not isinstance(error, Snooze | ChildFailed)
         return error if is_failure else None
-
-    @property
-    def may_repeat_step(self) -> bool:
-        """Whether the current step can run again in this run.
-
-        If it has nested steps or waits, it cannot, because only a replay would skip them.
-        """
-        return self._scope is not None and self._scope.may_repeat
-
-    def forbid_repeat(self) -> None:
-        """Makes `may_repeat_step` false for the current step and those that enclose it."""
-        for scope in _enclosing_scopes(self._scope):
-            scope.may_repeat = False
-
-    def _error_of_call(self, step: str | None, raised: BaseException) -> BaseException:
-        """Returns the error to record for a step or wait that was not refused."""
-        if not isinstance(raised, asyncio.CancelledError):
-            return self._unwrap(raised)
-        call = "a wait" if step is None else f'step "{step}"'
-        error = RuntimeError(f"{call} was cancelled, for example by wait_for() or a TaskGroup")
-        return error.with_traceback(raised.__traceback__)
-
-    def _unwrap(self, error: BaseException) -> BaseException:
-        """Looks through a TaskGroup's error, if it has only final failures and one failed call."""
-        if not isinstance(error, BaseExceptionGroup):
-            return error
-        members = [self._unwrap(member) for member in error.exceptions]
-        others = [each for each in members if not isinstance(each, StepFailed | ChildFailed)]
-        if not others:
-            return members[0]
-        return others[0] if len(others) == 1 and self._is_failed_call(others[0]) else error
 
     def _is_refusal(self, error: BaseException) -> bool:
         """Whether jobq has raised this error in the caller because the run cannot continue."""
         if not isinstance(error, asyncio.CancelledError):
             return isinstance(error, Suspended | WorkflowError)
-        scope = self._scope
-        is_interrupted = self._handler_interrupted if scope is None else scope.interrupted
-        return is_interrupted or self._is_stopped
+        return self.scopes.caller_interrupted or self._is_stopped
 
-    def _on_step_error(self, scope: _Scope, raised: BaseException) -> None:
+    def _on_step_error(self, scope: Scope, raised: BaseException) -> None:
         if isinstance(raised, StepFailed):
             raised.__context__ = None  # the first run must see no more than a replay does
         with _lock:
             self._step_failed = True
             if scope.interrupted or self._is_refusal(raised):
                 return
-            if isinstance(error := self._error_of_call(scope.step, raised), ChildFailed):
-                return
-            # This error replaces those of the nested calls.
-            self._forget_failed_calls(lambda call: scope in _enclosing_scopes(call.caller))
-            if not isinstance(error, StepFailed):
-                self._add_failed_call(
-                    _FailedCall(scope.step, error, scope.parent, scope.may_repeat)
-                )
+            if (call := self.failures.on_step_error(scope, raised)) is not None:
+                self._add_failed_call(call)
 
-    def _add_failed_call(self, call: _FailedCall) -> None:
+    def _add_failed_call(self, call: FailedCall) -> None:
         with _lock:
             if self.state in ("active", "failing"):
-                self._failed_calls += (call,)
-
-    def _forget_failed_calls(self, matches: Callable[[_FailedCall], bool]) -> bool:
-        """Returns whether any call has matched. The caller must hold the lock."""
-        calls = self._failed_calls
-        self._failed_calls = tuple(call for call in calls if not matches(call))
-        return len(self._failed_calls) < len(calls)
-
-    def _is_failed_call(self, error: BaseException) -> bool:
-        return any(call.error is error for call in self._failed_calls)
-
-    def _encloses_failed_call(self, step: _Scope) -> bool:
-        return any(step in _enclosing_scopes(call.caller) for call in self._failed_calls)
+                self.failures.calls += (call,)
 
     async def guard(self, call: Callable[..., Awaitable[T]], *args: Any) -> T:
         """Runs a step, wait or checkpoint for a handler, which may swallow errors endlessly."""
-        if self.is_abandoned:
+        if self._is_looping:
             await slow_down(self.is_async)
         try:
             return await call(*args)
@@ -532,16 +360,15 @@ class Lifecycle(abc.ABC):
             is_refusal = self._is_refusal(error)
             if not (is_refusal or isinstance(error, StepFailed | ChildFailed)):
                 raise
-            self._refusals = self._refusals or RefusalCounter()
-            is_alone = set(self._running_steps or ()) <= set(_enclosing_scopes(self._scope))
-            if not self._refusals.is_endless(is_refusal, is_alone):
+            self._refusals += 1
+            if self._refusals <= MAX_REFUSALS:
                 raise
-            if not (is_refusal or self.is_over) and self.fatal_error is None:
+            if not (is_refusal or self.is_over) and self.failures.fatal_error is None:
                 # Refusals get past `except Exception`, so the handler can still unwind normally.
-                self.fatal_error = self.original_error(error)
+                self.failures.fatal_error = self.failures.original_error(error)
                 self._refuse()
-            if not self.is_abandoned:
-                self.is_abandoned = True
+            if not self._is_looping:
+                self._is_looping = True
                 self.log(logging.ERROR, "keeps catching BaseException in a loop: re-raise it")
             raise
 
@@ -551,7 +378,7 @@ class Lifecycle(abc.ABC):
     def _is_stopped(self) -> bool:
         """Whether `raise_if_stopped` would raise."""
         is_over = self.state in ("ended", "suspending")
-        return is_over or self.fatal_error is not None or self.abort_reason is not None
+        return is_over or self.failures.fatal_error is not None or self.abort_reason is not None
 
     def raise_if_over(self) -> None:
         """Raises if the job has no lease to write with."""
@@ -569,52 +396,47 @@ class Lifecycle(abc.ABC):
         """Raises if no step may start, wherever it is called."""
         self.raise_if_over()
         # The fatal error is not raised again, because `except Exception` could loop on it.
-        if self.fatal_error is not None or self.abort_reason is not None:
+        if self.failures.fatal_error is not None or self.abort_reason is not None:
             raise asyncio.CancelledError(self.abort_reason or "failed")
 
     def _check_can_start(self, is_wait: bool = False) -> None:
         """Once a call has failed, only an unaffected running step may go on, and not to a wait."""
         self.raise_if_stopped()
-        if self.state != "failing" and not self._failed_calls:
+        if self.state != "failing" and not self.failures.calls:
             return
-        caller = self._scope
-        if is_wait or caller is None or caller.interrupted or self._encloses_failed_call(caller):
+        caller = self.scopes.current
+        if (
+            is_wait
+            or caller is None
+            or caller.interrupted
+            or self.failures.has_failed_call_in(caller)
+        ):
             self._refuse()
 
     def _check_step(self, name: str) -> None:
-        if self._failed_calls and self.state == "active":
+        if self.failures.calls and self.state == "active":
             self.raise_if_stopped()
-            if self._forget_failed_calls(lambda call: call.step == name and call.may_repeat):
+            if self.failures.retry_step(name):
                 return
         self._check_can_start()
 
     def _check_checkpoint(self) -> None:
         self.raise_if_over()
-        if self._failed_calls:
+        if self.failures.calls:
             self._check_can_start()
 
     def _refuse(self) -> NoReturn:
         """Fails the attempt, and unwinds the caller."""
-        self._interrupt_caller()
+        self.scopes.interrupt_caller()
         self._move("active", "failing")
         raise asyncio.CancelledError("failed")
-
-    def _interrupt_caller(self) -> None:
-        """Records that a call has raised because the run is stopping.
-
-        The code around it must not react with steps of its own, such as a refund, or return as if
-        the work had been done.
-        """
-        self._handler_interrupted = True
-        for scope in _enclosing_scopes(self._scope):
-            scope.interrupted = True
 
     async def _interruptible(self, call: Awaitable[T]) -> T:
         try:
             return await call
         except BaseException:
             if self.abort_reason is not None:
-                self._interrupt_caller()
+                self.scopes.interrupt_caller()
             raise
 
     def step(self, name: str, work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
@@ -634,7 +456,7 @@ class Lifecycle(abc.ABC):
         return self._track("checkpoint", save, is_step=False)
 
     async def _track(self, name: str, work: Callable[[], Awaitable[T]], is_step: bool) -> T:
-        scope, is_async = _Scope(self, name, self._scope), self.is_async
+        scope, is_async = Scope(self.scopes, name, self.scopes.current), self.is_async
         if is_async:
             scope.task = asyncio.current_task()
         while True:
@@ -644,12 +466,12 @@ class Lifecycle(abc.ABC):
                         self._check_step(name)
                     else:
                         self._check_checkpoint()
-                    self._running_steps += (scope,)
+                    self.scopes.running += (scope,)
                     break
             await self._until(lambda: not self.may_suspend, is_async)
         if is_step and scope.parent is not None:
-            self.forbid_repeat()
-        token = _current_scope.set(scope)
+            self.scopes.forbid_repeat()
+        token = current_scope.set(scope)
         try:
             return await work()
         except BaseException as error:
@@ -659,11 +481,11 @@ class Lifecycle(abc.ABC):
         finally:
             scope.interrupted, scope.task = True, None
             with _lock:
-                position = (steps := self._running_steps).index(scope)
-                self._running_steps = steps[:position] + steps[position + 1 :]
+                position = (steps := self.scopes.running).index(scope)
+                self.scopes.running = steps[:position] + steps[position + 1 :]
             if self._listeners:
                 self._notify()
-            _current_scope.reset(token)
+            current_scope.reset(token)
 
     def wait(
         self, find: Callable[[], Awaitable[T | None]], send: Callable[[], Awaitable[T]]
@@ -688,7 +510,7 @@ class Lifecycle(abc.ABC):
                     " any_of, or start() each child job and then get their results one by one"
                 )
             self._is_waiting = True
-        self.forbid_repeat()
+        self.scopes.forbid_repeat()
         try:
             if self.is_async:
                 # Let any concurrent wait start, so that we detect it now. Once the job is
@@ -704,7 +526,9 @@ class Lifecycle(abc.ABC):
             is_withdrawn = isinstance(error, asyncio.CancelledError) and not self.may_suspend
             if not (is_withdrawn or self.abort_reason or self._is_refusal(error)):
                 self._add_failed_call(
-                    _FailedCall(None, self._error_of_call(None, error), self._scope, False)
+                    FailedCall(
+                        None, self.failures.error_of_call(None, error), self.scopes.current, False
+                    )
                 )
             raise
         finally:
@@ -717,8 +541,8 @@ class Lifecycle(abc.ABC):
 
         New threads don't inherit context variables, so that wait and step would deadlock.
         """
-        is_unknown = self._scope is None and threading.get_ident() != self._handler_thread
-        if is_unknown and any(step.thread == self._handler_thread for step in self._running_steps):
+        is_unknown = self.scopes.current is None and threading.get_ident() != self._handler_thread
+        if is_unknown and any(step.thread == self._handler_thread for step in self.scopes.running):
             self.fail_fatally(
                 "a job cannot wait while a step is running in another thread: wait in that step's"
                 " thread, or after the step has finished"
@@ -726,10 +550,10 @@ class Lifecycle(abc.ABC):
 
     async def _prepare_to_suspend(self) -> None:
         """Waits for the steps that don't enclose the caller, and then blocks new ones."""
-        enclosing = set(_enclosing_scopes(self._scope))
+        caller = self.scopes.current
 
         def is_alone() -> bool:
-            return enclosing.issuperset(self._running_steps)
+            return not self.scopes.steps_outside(caller)
 
         def is_refused() -> bool:
             return self.state != "active" or self._is_stopped
@@ -747,7 +571,7 @@ class Lifecycle(abc.ABC):
                     return
 
     def _is_idle(self) -> bool:
-        return not (self._running_steps or self._is_waiting)
+        return not (self.scopes.running or self._is_waiting)
 
     async def _wait_for_steps(
         self, state: RunState, is_ready: Callable[[], bool], is_async: bool
@@ -759,15 +583,14 @@ class Lifecycle(abc.ABC):
 
         if await self._until(is_done, is_async, self.stuck_after):
             return
-        enclosing = set(_enclosing_scopes(self._scope))
-        if names := [f'"{s.step}"' for s in self._running_steps if s not in enclosing]:
+        if names := [f'"{s.step}"' for s in self.scopes.steps_outside(self.scopes.current)]:
             message = "cannot fail or suspend until its running steps finish: %s"
             self.log(logging.WARNING, message, ", ".join(names[:MAX_AWAITED_STEP_NAMES]))
         await self._until(is_done, is_async)
 
     async def steps_finished(self, is_async: bool) -> None:
         """Cancels the running steps if it can, and waits for them even after an abort."""
-        self._cancel_steps()
+        self.scopes.cancel_steps(self.abort_reason)
         while not self._is_idle():
             with contextlib.suppress(asyncio.CancelledError):
                 await self._until(self._is_idle, is_async)

@@ -140,7 +140,7 @@ def run_job_middleware(run: JobRun) -> Iterator[None]:
         try:
             yield
         except BaseException as error:
-            scopes.enter_context(run.outside_handler())
+            scopes.enter_context(run.scopes.outside_handler())
             if run.outcome != "timeout":
                 raise
             # Report the abort as a timeout, but keep the traceback to show where the handler was.

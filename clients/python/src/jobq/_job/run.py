@@ -34,7 +34,7 @@ from .._db.value_check import to_jsonb
 from .._literals import RunOutcome
 from .._log import log
 from .._text import UnreadableJson
-from ..errors import Discard, RetryIn, ServerError, sqlstate
+from ..errors import ChildFailed, Discard, RetryIn, ServerError, StepFailed, sqlstate
 from .actions import CHECKPOINT_STEP, Action
 from .final_failures import FinalFailure, FinalFailures
 from .lifecycle import Lifecycle
@@ -471,7 +471,7 @@ class JobRun(Lifecycle):
         try:
             self.abort_if_cancelled(await self.request(Action.STEP, name, text, is_save=True))
         except asyncio.CancelledError:
-            self.forbid_repeat()  # the server may yet store this result, and would then keep it
+            self.scopes.forbid_repeat()  # the server may yet store this result, and keep it
             raise
         except Exception as error:
             if (sqlstate(error) or "").startswith(_PERMANENT_SQLSTATES):
@@ -487,12 +487,14 @@ class JobRun(Lifecycle):
         text = f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
         self.fail_fatally(f"{text}: {cause}. {RETURN_NOTHING}", cause)
 
-    def add_failure(self, name: str, failure: FinalFailure) -> Exception:
+    def add_failure(
+        self, name: str, error: StepFailed | ChildFailed, failure: FinalFailure
+    ) -> Exception:
         """Records a final failure that the handler is about to receive, and returns its error."""
         with _init_lock:
-            self.final_failures = self.final_failures or FinalFailures(self, self.store_step)
-        self.final_failures.add(name, failure)
-        return failure.error
+            self.final_failures = self.final_failures or FinalFailures(self.store_step)
+        self.final_failures.add(name, error, failure)
+        return error
 
     async def save_failures(self) -> None:
         if self.final_failures is not None:
@@ -575,7 +577,7 @@ class JobRun(Lifecycle):
         Tracebacks hold those locals in reference cycles, some of them inside asgiref, and the
         garbage collector may not run for many jobs.
         """
-        super().clear_errors()
+        self.failures.fatal_error, self.failures.calls = None, ()
         errors = [self.task_error]
         self.task_error = self.final_failures = None
         self.retry_plans = ()

@@ -29,7 +29,7 @@ class UsedNames:
 
     def qualify_name(self, name: str) -> str:
         check_type("the step name", name, str, "a str")
-        step = self._run.current_step
+        step = self._run.scopes.current_step
         return name if step is None else f"{step}/{name}"
 
     def use(self, name: str) -> None:

@@ -170,9 +170,8 @@ class ChildCall:
             return children
         by_id = {int(f["id"]): Child(int(f["id"]), f["state"], None, f["error"]) for f in failed}
         error = ChildFailed(self._child.name, [by_id.get(child.id, child) for child in children])
-        if saved:
-            run.mark_final(error, error)
-        run.add_failure(self._step, FinalFailure(error, error, None if saved else failed, False))
+        failure = FinalFailure(None, None if saved else failed, False, is_final=bool(saved))
+        run.add_failure(self._step, error, failure)
         return error
 
     def _restore(self, child: Child) -> Child:

@@ -31,7 +31,6 @@ from .._job.outcomes import (
     Release,
 )
 from .._job.run import JobRun
-from .._job.unwinding import until_abandoned
 from ..errors import Discard, RetryIn, Snooze, raise_if_outcome, sqlstate, unwrap_exception_group
 from . import django_orm
 from .job_result import encode_result
@@ -72,11 +71,8 @@ async def run_async_handler(run: JobRun) -> Outcome | None:
         with middleware.run_job_middleware(run) if definition.around_job else _NULL_CONTEXT:
             if definition.tx is not None:
                 return await _run_in_transaction_async(run)
-            function, arguments = definition.function, definition.handler_arguments(run)
-            if len(arguments) == 1:  # without the Job, it has no errors of ours to swallow
-                value = await run.call_handler_async(function, *arguments)
-            else:
-                value = await run.call_handler_async(until_abandoned, run, function, *arguments)
+            arguments = definition.handler_arguments(run)
+            value = await run.call_handler_async(definition.function, *arguments)
             if type(value) not in _SCALAR_TYPES:
                 value = await run.call_handler_async(_final_result, value)
             return _completion(run, value)
@@ -174,7 +170,7 @@ def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value:
             if run.abort_reason is not None:
                 raise asyncio.CancelledError(run.abort_reason)
             async with django_orm.dedicated_thread():
-                return await until_abandoned(run, _resolve_result, value), None
+                return await _resolve_result(value), None
         except BaseException as error:  # don't let SystemExit stop the event loop
             return None, error
 
@@ -208,7 +204,7 @@ def _call_in_transaction(run: JobRun, db: Any) -> Any:
 
 
 async def _await_in_transaction(run: JobRun, db: Any) -> Any:
-    return await until_abandoned(run, _final_result, _call_with_connection(run, db))
+    return await _final_result(_call_with_connection(run, db))
 
 
 def _encode_tx_result(run: JobRun, value: object) -> str | None:
@@ -367,7 +363,8 @@ def _snooze_outcome(run: JobRun, snooze: Snooze) -> Release:
 
 def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
     """Returns what to report for a handler's exception, or None if we no longer hold the lease."""
-    error = run.original_error(unwrap_exception_group(error))  # middleware can have steps too
+    # Middleware can have steps too.
+    error = run.failures.original_error(unwrap_exception_group(error))
     if isinstance(error, Snooze) and error.cool_down == "group" and run.group_key is None:
         usage_error = ValueError('cool_down="group" requires a job with a group key')
         error = usage_error.with_traceback(error.__traceback__)
@@ -379,8 +376,8 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
         return COMMITTED
     if not run.needs_report:
         return None
-    if run.fatal_error is not None:
-        return _failure_outcome(run, run.fatal_error)
+    if run.failures.fatal_error is not None:
+        return _failure_outcome(run, run.failures.fatal_error)
     if outcome == "timeout":
         text = run.timeout_message()
         error = TimeoutError(text).with_traceback(error.__traceback__)
@@ -400,7 +397,7 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
 
 
 def _failure_outcome(run: JobRun, error: BaseException, text: str | None = None) -> Fail:
-    hint = run.error_hint if text is None else None
+    hint = run.failures.error_hint if text is None else None
     text = text or run.definition.format_error(error) or error_text(error, hint)
     run.log_after_outcome(
         logging.WARNING,
