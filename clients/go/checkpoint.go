@@ -27,7 +27,7 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 	if err != nil {
 		return fmt.Errorf("jobq: the checkpoint is not JSON-serializable: %w", err)
 	}
-	return j.guard(ctx, j.saveCheckpoint(ctx, func(context.Context) error {
+	return j.guard(j.saveCheckpoint(ctx, func(context.Context) error {
 		tx := j.tx.Load()
 		if _, err := j.usedNames().failures.save(j, tx); err != nil {
 			return err

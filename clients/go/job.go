@@ -46,8 +46,9 @@ type Job struct {
 	checkpoint   atomic.Pointer[[]byte] // latest checkpoint saved in this run, or nil
 	checkpointMu sync.Mutex             // serializes SaveCheckpoint calls
 
-	warnedAboutReport atomic.Bool // see encodeReport
-	resultIsOptional  bool        // the job completes even if its result is dropped
+	warnedAboutReport atomic.Bool  // see encodeReport
+	refusals          atomic.Int64 // see guard
+	resultIsOptional  bool         // the job completes even if its result is dropped
 
 	tx atomic.Pointer[jobTransaction] // the handler's or test's transaction, or nil
 
@@ -75,15 +76,14 @@ type Job struct {
 	claimedAt      time.Time
 	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
 	leaseDuration  time.Duration
-	leaseExpiresAt time.Time       // when the lease expires, by the local clock
-	timeout        time.Duration   // time from the claim to the deadline
-	previous, next *Job            // links in leaseTracker's circular list
-	nextInGroup    *Job            // the next job in the same group lease
-	blockedJobID   int64           // ID of a job in the same group that must wait for this handler
-	outcomeOp      operation       // records the job's outcome
-	updates        *updateBuffer   // nil until the first buffered update
-	refusals       *refusalCounter // nil until a call is refused or fails finally
-	member         *chunkMember    // nil unless the job is running in a chunk
+	leaseExpiresAt time.Time     // when the lease expires, by the local clock
+	timeout        time.Duration // time from the claim to the deadline
+	previous, next *Job          // links in leaseTracker's circular list
+	nextInGroup    *Job          // the next job in the same group lease
+	blockedJobID   int64         // ID of a job in the same group that must wait for this handler
+	outcomeOp      operation     // records the job's outcome
+	updates        *updateBuffer // nil until the first buffered update
+	member         *chunkMember  // nil unless the job is running in a chunk
 }
 
 // Reason reports why the handler's context was cancelled, or "" if it is still live.

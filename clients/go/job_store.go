@@ -80,7 +80,7 @@ func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send f
 		// The error won't be stored if the other wait suspends the job.
 		j.log(j.runner.log.Error, "tried to wait concurrently: "+err.Error())
 	}
-	return j.guard(ctx, err)
+	return j.guard(err)
 }
 
 // checkSuspended returns an error if the response to a wait has this status because the job was

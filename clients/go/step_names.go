@@ -140,7 +140,7 @@ func (j *Job) namedStep(
 	if err != nil {
 		return err
 	}
-	return j.guard(ctx, j.step(ctx, name, func(ctx context.Context) error {
+	return j.guard(j.step(ctx, name, func(ctx context.Context) error {
 		used := j.usedNames()
 		if err := j.useName(used, name); err != nil {
 			return err

@@ -4,7 +4,6 @@ package jobq
 // joined them with others.
 
 import (
-	"context"
 	"errors"
 	"reflect"
 	"slices"
@@ -12,11 +11,7 @@ import (
 )
 
 const (
-	maxRefusals = 3000 // a job cannot have more steps and waits than this
-	// A loop that sleeps between its calls would take a long time to get there.
-	maxLateRefusals  = 10
-	lateRefusalTime  = 5 * time.Second        // after the first refusal
-	burstTime        = 100 * time.Millisecond // refusals this close together count as one
+	maxRefusals      = 3000 // a job cannot have more steps and waits than this
 	endlessLoopDelay = 10 * time.Millisecond
 )
 
@@ -60,17 +55,9 @@ func wraps(err, target error) bool {
 	return reflect.ValueOf(target).Comparable() && errors.Is(err, target)
 }
 
-// refusalCounter detects a handler that ignores jobq's errors in an endless loop.
-type refusalCounter struct {
-	count     int
-	lateCount int
-	lateAfter time.Time
-	isEndless bool
-}
-
 // guard passes on the error from a step, wait or checkpoint. We cannot stop a goroutine that
 // ignores such errors forever, so we log it once and keep it from hogging the CPU and mu.
-func (j *Job) guard(ctx context.Context, err error) error {
+func (j *Job) guard(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -78,28 +65,12 @@ func (j *Job) guard(ctx context.Context, err error) error {
 	if !isRefused && !isFinalFailure(err) {
 		return err
 	}
-	j.mu.Lock()
-	if j.refusals == nil {
-		j.refusals = &refusalCounter{}
-	}
-	c := j.refusals
-	// While other steps are running, a late error just means that a branch had a slow step.
-	isAlone := !slices.ContainsFunc(j.runningSteps,
-		func(step *stepScope) bool { return !j.scope(ctx).isInside(step) })
-	if now := time.Now(); isRefused && c.lateAfter.IsZero() {
-		c.lateAfter = now.Add(lateRefusalTime)
-	} else if isRefused && isAlone && now.After(c.lateAfter) {
-		c.lateCount, c.lateAfter = c.lateCount+1, now.Add(burstTime)
-	}
-	c.count++
-	wasEndless, isEndless := c.isEndless, c.count > maxRefusals || c.lateCount > maxLateRefusals
-	c.isEndless = isEndless
-	j.mu.Unlock()
-	if isEndless && !wasEndless {
+	count := j.refusals.Add(1)
+	if count == maxRefusals+1 {
 		j.log(j.logger().Error, "seems to ignore the errors from its steps or waits in an "+
 			"endless loop: return them from the handler", "err", err)
 	}
-	if isEndless {
+	if count > maxRefusals {
 		time.Sleep(endlessLoopDelay)
 	}
 	return err
