@@ -9,34 +9,6 @@ import (
 
 const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the longest delay for jobq.fail
 
-// BackoffFunc decides when a failed job is retried. It gets the number of attempts used and the
-// handler's error. The count starts at 1, and again after each new workflow step.
-//
-// It returns [RetryIn] to choose the delay, [Discard] to give up and mark the job dead, or nil to
-// use the queue's backoff. In each case, the job stores the handler's error.
-//
-// If a step fails, the function gets the step's error, and is not called again when the handler
-// returns or wraps that error. If it gives up, the step returns a [*StepFailed].
-//
-// If it panics, returns any other error, or chooses a delay that is negative or over 100 years, the
-// worker logs that and uses the queue's backoff. It must be safe for concurrent use.
-type BackoffFunc func(attempt int, err error) error
-
-// WithBackoff returns a copy of the definition with a custom retry strategy. The function is not
-// called when a handler returns [RetryIn], [Snooze] or [Discard]. Timeouts and expired leases use
-// the queue's backoff.
-func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
-	d.backoff = backoff
-	return d
-}
-
-// retryPlan says how a failed job is retried.
-type retryPlan struct {
-	delay        string // an interval, or "" for the queue's backoff
-	noRetry      bool
-	attemptsUsed int32 // the count that the backoff function received
-}
-
 // wouldRetry reports whether the job would be retried if the current step's error failed it now.
 func (j *Job) wouldRetry(ctx context.Context, err error) bool {
 	if j.IsLastAttempt() { // always true in Perform

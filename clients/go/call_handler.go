@@ -3,7 +3,6 @@ package jobq
 import (
 	"context"
 	"errors"
-	"fmt"
 	"runtime/debug"
 )
 
@@ -41,20 +40,6 @@ func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 	returned = true
 }
 
-// ensureUnwrappable returns an error that is safe to pass to errors.Is and errors.As. It returns
-// err unchanged unless one of its methods panics, which typically happens with a typed nil pointer.
-func ensureUnwrappable(err error) (safe error) {
-	defer func() {
-		if p := recover(); p != nil {
-			safe = fmt.Errorf("the handler returned a %T that cannot be unwrapped (%v): %s",
-				err, p, errorText(err))
-		}
-	}()
-	_ = errors.Is(err, errNotStarted) // never matches, so this unwraps the whole chain
-	_, _ = asOutcome(err)
-	return err
-}
-
 // runInMiddleware runs the handler inside its middleware chain. If the handler panics, the
 // middleware sees an ordinary error.
 func (h *handler) runInMiddleware(job *Job) (result []byte, err error) {
@@ -74,9 +59,27 @@ func (h *handler) runInMiddleware(job *Job) (result []byte, err error) {
 	return result, err
 }
 
-func panicError(p any) error {
-	message := fmt.Sprint("panic: ", p)
-	err, _ := p.(error)
-	parts := prependSummary(summaryLine(message, rootCauses(err)), message)
-	return errors.New(joinTruncated(append(parts, string(debug.Stack()))...))
+// settleError acquires mu and settles the run with the handler's or middleware's error, or nil.
+func (j *Job) settleError(err error) RunOutcome {
+	if err != nil {
+		err = validateOutcome(j, ensureUnwrappable(err))
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.settle(err)
+}
+
+// isFailure settles the run with err, and reports whether that makes it a failed attempt.
+func (j *Job) isFailure(err error) bool {
+	outcome := j.settleError(err)
+	return outcome == RunFailed || outcome == RunTimeout
+}
+
+// validateOutcome returns err unchanged, unless it requests an outcome that is invalid for this
+// job. In that case, it returns an ordinary error, which fails the attempt.
+func validateOutcome(job *Job, err error) error {
+	if requested, _ := asOutcome(err); requested.coolDown == scopeGroup && job.GroupKey == "" {
+		return errors.New("jobq: CoolDownGroup requires a job with a group key")
+	}
+	return err
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -333,91 +332,4 @@ func (d Definition[T]) serializeChildren(ctx context.Context, payloads []T, opti
 		}
 		return send(text)
 	})
-}
-
-// awaitChildrenSQL is a FROM item that spawns and awaits the children of job j with token t. It
-// produces the columns status and children. The status is NULL if queue q must be created first.
-const awaitChildrenSQL = `LATERAL (
-	SELECT min(status) AS status, json_agg(json_build_object('ID', job_id, 'State', state,
-		'Result', result, 'Error', error) ORDER BY i)::text AS children
-	FROM jobq.await(j, t, jobq.spawn(j, t, step, jobs::jsonb))
-		WITH ORDINALITY a(status, job_id, state, result, error, i)
-	WHERE NOT jobq._can_create_queue(q)) c`
-
-// spawnSQL is like awaitChildrenSQL, but is an expression for the status, and does not wait.
-const spawnSQL = `CASE WHEN NOT jobq._can_create_queue(q)
-	THEN jobq._spawn(j, t, step, jobs::jsonb) END`
-
-// spawnArgumentsSQL is a FROM item with the arguments of either statement, for a single job.
-const spawnArgumentsSQL = `(VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text))
-	x(j, t, step, jobs, q)`
-
-// awaitChildren calls jobq.spawn and jobq.await. It returns ErrSuspended if the children have not
-// all finished.
-func (j *Job) awaitChildren(step string, jobs []byte, queue string) (children []Child, err error) {
-	resp, err := j.spawn(j.tx.Load(),
-		operation{action: actionAwait, text: step, value: jobs, queue: queue},
-		`SELECT status, children FROM `+spawnArgumentsSQL+`, `+awaitChildrenSQL)
-	if err == nil {
-		err = j.checkSuspended(resp.status)
-	}
-	if err == nil && resp.status != "" {
-		err = json.Unmarshal(resp.value, &children)
-	}
-	return children, err
-}
-
-// spawn sends a request that enqueues child jobs. If their queue does not exist and the role may
-// create queues, it creates the queue and retries.
-func (j *Job) spawn(
-	tx *jobTransaction, request operation, query string,
-) (operationResponse, error) {
-	step, queue := request.text, request.queue
-	send := func() (operationResponse, error) {
-		fresh := request // the results loop owns each operation that it gets
-		resp, err := j.execute(tx, &fresh, query, step, string(request.value), queue)
-		if resp.status == statusCancel {
-			return resp, abortErrors[AbortCancelled]
-		}
-		if err == nil && resp.status != "" {
-			j.onSaved(tx, step)
-		}
-		return resp, err
-	}
-	resp, err := send()
-	if err != nil || resp.status != "" {
-		return resp, err
-	}
-	if tx != nil {
-		_, err = CreateQueue(j.ctx, tx, queue, OnConflict(ConflictKeep))
-	} else {
-		_, err = j.execute(nil, &operation{action: actionCreateQueue, queue: queue}, "")
-	}
-	if err != nil {
-		return resp, err
-	}
-	return send()
-}
-
-// performChildren implements RunMany and Start under Perform. It runs the children sequentially,
-// without retries.
-func (d Definition[T]) performChildren(
-	ctx context.Context, parent *Job, payloads []T,
-) (children []Child, err error) {
-	if !parent.performWorker.runner.handlers.has(d.queue, d.name) {
-		return nil, noHandlerError(d.name)
-	}
-	asChild := performOption(func(p *performConfig) { p.signals, p.isChild = parent.signals, true })
-	for i, payload := range payloads {
-		child := Child{ID: int64(i), State: MemberCompleted}
-		result, err := performRaw(ctx, parent.performWorker, d, payload, asChild)
-		child.Result = asStored(coalesce(result, []byte("null")))
-		if errors.Is(err, ErrSuspended) {
-			return nil, parent.checkSuspended(statusSuspended)
-		} else if err != nil {
-			child = Child{ID: child.ID, State: MemberDead, Error: err.Error()}
-		}
-		children = append(children, child)
-	}
-	return children, nil
 }

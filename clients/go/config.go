@@ -12,19 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Database tells a worker where to connect. It is one of:
-//
-//   - A URL, or a string such as "host=db user=app". Environment variables such as PGHOST supply
-//     missing values, so "" works too.
-//   - A configuration from pgx.ParseConfig or pool.Config().ConnConfig, with its TLS settings,
-//     dialer and pgconn hooks. The worker does not modify it, and calls neither its Tracer nor pool
-//     hooks such as BeforeConnect.
-//   - A function that returns a configuration before each connection attempt, for rotating
-//     credentials. It must be safe for concurrent use.
-type Database interface {
-	string | *pgx.ConnConfig | func(context.Context) (*pgx.ConnConfig, error)
-}
-
 type configFunc = func(context.Context) (*pgx.ConnConfig, error)
 
 // newConfigSource converts a Database to a configFunc. A URL or fixed configuration is validated

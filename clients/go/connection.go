@@ -3,7 +3,6 @@ package jobq
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -410,59 +409,4 @@ func (c *connection) interrupt() {
 		c.interrupted.Store(true)
 		_ = pg.Conn().Close()
 	}
-}
-
-// queryParam is a statement parameter in PostgreSQL's text or binary format.
-type queryParam struct {
-	value  []byte
-	format int16
-}
-
-func textParam(s string) queryParam { return queryParam{value: []byte(s)} }
-
-// arrayHeader returns the binary header for an array of n elements with the given type OID. The
-// buffer is preallocated for elements of size bytes each.
-func arrayHeader(oid uint32, n, size int) []byte {
-	b := make([]byte, 0, 20+n*(4+size))
-	if n == 0 {
-		return binary.BigEndian.AppendUint32(append(b, 0, 0, 0, 0, 0, 0, 0, 0), oid)
-	}
-	for _, v := range []uint32{1, 1, oid, uint32(n), 1} {
-		b = binary.BigEndian.AppendUint32(b, v)
-	}
-	return b
-}
-
-// bigintArrayParam encodes n elements as a binary bigint[].
-func bigintArrayParam(n int, element func(i int) int64) queryParam {
-	b := arrayHeader(20, n, 8)
-	for i := 0; i < n; i++ {
-		b = binary.BigEndian.AppendUint64(append(b, 0, 0, 0, 8), uint64(element(i)))
-	}
-	return queryParam{b, 1}
-}
-
-// textArrayParam encodes n elements as a binary text[]. A nil element becomes NULL.
-func textArrayParam(n int, element func(i int) []byte) queryParam {
-	b := arrayHeader(25, n, 16)
-	for i := 0; i < n; i++ {
-		v := element(i)
-		if v == nil {
-			b = append(b, 255, 255, 255, 255)
-			continue
-		}
-		b = append(binary.BigEndian.AppendUint32(b, uint32(len(v))), v...)
-	}
-	return queryParam{b, 1}
-}
-
-// decodeInt decodes a binary int4 or int8. It returns 0 for NULL.
-func decodeInt(b []byte) int64 {
-	switch len(b) {
-	case 8:
-		return int64(binary.BigEndian.Uint64(b))
-	case 4:
-		return int64(int32(binary.BigEndian.Uint32(b)))
-	}
-	return 0
 }

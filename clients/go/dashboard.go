@@ -4,14 +4,8 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
-	"os"
-	"regexp"
-	"strings"
-	"time"
-	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -48,13 +42,6 @@ type DashboardOptions struct {
 	Logger Logger
 }
 
-const (
-	dashboardMaxBodyBytes = 1 << 20
-	dashboardBodyTimeout  = 30 * time.Second
-)
-
-var dashboardPathPattern = regexp.MustCompile(`^(api/)?[\w.-]{0,100}$`)
-
 // Dashboard returns a handler that serves the dashboard. Mount it with [http.StripPrefix]:
 //
 //	mux.Handle("/admin/jobs/", http.StripPrefix("/admin/jobs", jobq.Dashboard(pool, options)))
@@ -68,27 +55,6 @@ func Dashboard[Pool *pgxpool.Pool | *sql.DB](pool Pool, options DashboardOptions
 	}
 	slots := make(chan struct{}, dashboardMaxConnections)
 	return &dashboardMount{options: options, pool: dashboardPool{pool, slots}}
-}
-
-func (m *dashboardMount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	call := &dashboardCall{request: r, path: strings.TrimPrefix(r.URL.Path, "/")}
-	call.user = m.authorize(r)
-	fullPath, _, _ := strings.Cut(r.RequestURI, "?")
-	lastSegment := fullPath[strings.LastIndex(fullPath, "/")+1:]
-	var response dashboardResponse
-	if rejected := call.readRequest(w); rejected != nil {
-		response = rejected.response(r.Method)
-	} else if call.path == "" && lastSegment != "" {
-		// The page's relative URLs need the trailing slash.
-		response = newDashboardResponse(http.StatusFound, "Location", "./"+lastSegment+"/", nil)
-	} else {
-		response = m.serve(call)
-	}
-	for name, value := range response.headers {
-		w.Header().Set(name, value)
-	}
-	w.WriteHeader(response.status)
-	_, _ = w.Write(response.body)
 }
 
 func (m *dashboardMount) log() Logger {
@@ -117,51 +83,4 @@ func (m *dashboardMount) authorize(r *http.Request) (user DashboardUser) {
 			"AccessRead or AccessWrite")
 	}
 	return user
-}
-
-// readRequest validates the request and reads its body.
-func (c *dashboardCall) readRequest(w http.ResponseWriter) *httpError {
-	r := c.request
-	isAPI := strings.HasPrefix(c.path, "api/")
-	switch {
-	case c.user.Name == "":
-		return errDashboardDenied
-	case isAPI && r.Method != "POST", !isAPI && r.Method != "GET" && r.Method != "HEAD":
-		return requestError(405, "This method is not allowed here.", "")
-	case !dashboardPathPattern.MatchString(c.path):
-		return requestError(404, errDashboardNotFound.Message, "Mount it with http.StripPrefix.")
-	case !isAPI:
-		return nil
-	case !isSameOrigin(r):
-		return requestError(403, "Cross-origin requests are not allowed.",
-			"Behind a proxy, use HTTPS or forward the Host header.")
-	case r.Header.Get("Jobq-Token") == "":
-		return requestError(403, "The request has no Jobq-Token header.", "")
-	case r.ContentLength > dashboardMaxBodyBytes:
-		return errDashboardTooLarge
-	}
-	// This fails if middleware hides SetReadDeadline, but the server's ReadTimeout still applies.
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(dashboardBodyTimeout))
-	body, err := io.ReadAll(io.LimitReader(r.Body, dashboardMaxBodyBytes+1))
-	c.body = string(body)
-	switch {
-	case len(body) > dashboardMaxBodyBytes:
-		return errDashboardTooLarge
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		return requestError(408, "Timed out reading the request body.", "")
-	case err != nil || !utf8.Valid(body) || strings.Contains(c.body, "\x00"):
-		return requestError(400, "The request body is incomplete or not UTF-8 text.", "")
-	}
-	return nil
-}
-
-// isSameOrigin reports whether the request comes from the dashboard's own origin. It trusts only
-// headers that scripts cannot set, because a permissive CORS policy would let another site forge
-// any others, including X-Forwarded-Host.
-func isSameOrigin(r *http.Request) bool {
-	if site := r.Header.Get("Sec-Fetch-Site"); site != "" {
-		return site == "same-origin"
-	}
-	origin := r.Header.Get("Origin")
-	return origin == "" || origin == "http://"+r.Host || origin == "https://"+r.Host
 }

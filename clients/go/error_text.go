@@ -1,7 +1,9 @@
 package jobq
 
 import (
+	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 
@@ -34,14 +36,6 @@ func errorText(err error) string {
 		causes = append(causes, directCauses(causes[i])...)
 	}
 	return joinTruncated(parts...)
-}
-
-// failureText is like errorText, but adds the hint of a handler that has returned.
-func (j *Job) failureText(err error) string {
-	if j.errorHint == "" {
-		return errorText(err)
-	}
-	return joinTruncated(errorText(err), "Hint: "+j.errorHint)
 }
 
 // errorMessage returns an error's message, without the stack trace of a panic.
@@ -96,4 +90,11 @@ func joinWithin(maxBytes int, parts ...string) string {
 		bytesLeft -= len(parts[i])
 	}
 	return strings.Join(parts, "\n")
+}
+
+func panicError(p any) error {
+	message := fmt.Sprint("panic: ", p)
+	err, _ := p.(error)
+	parts := prependSummary(summaryLine(message, rootCauses(err)), message)
+	return errors.New(joinTruncated(append(parts, string(debug.Stack()))...))
 }

@@ -162,3 +162,10 @@ func (l *lifecycle) enclosesFailedCall(scope *stepScope) bool {
 	return slices.ContainsFunc(l.failedCalls,
 		func(call failedCall) bool { return scope == nil || call.caller.isInside(scope) })
 }
+
+// retryPlan says how a failed job is retried.
+type retryPlan struct {
+	delay        string // an interval, or "" for the queue's backoff
+	noRetry      bool
+	attemptsUsed int32 // the count that the backoff function received
+}

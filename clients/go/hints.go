@@ -65,3 +65,12 @@ func setupHint(err error) string {
 
 // describeError returns an error's message for the log, including its detail and hint.
 func describeError(err error) string { return fmt.Sprint(withHint(err)) }
+
+// sqlState returns the SQLSTATE of a server error from any driver, or "" for other errors.
+func sqlState(err error) string {
+	var e interface{ SQLState() string }
+	if errors.As(err, &e) {
+		return e.SQLState()
+	}
+	return ""
+}

@@ -6,24 +6,12 @@ package jobq
 // another job needs that result.
 
 import (
-	"bytes"
-	"context"
-	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
-	"unicode/utf8"
 )
 
 const maxDropReasonBytes = 280
-
-// completeSQL doesn't raise an error for an oversized result, which would abort the transaction. It
-// leaves the job active instead.
-const completeSQL = `SELECT fits::text, CASE WHEN fits THEN jobq.complete($1, $2, value)::text END
-	FROM CAST(nullif($3::text, '') AS jsonb) value,
-		coalesce(value IS NULL OR jobq._result_fits($4::text, value), true) fits`
 
 // optionalResult wraps a result whose job completes even if it is a child job or batch member and the
 // result is dropped. jobq-run needs this, because a command may print anything.
@@ -110,61 +98,10 @@ func (j *Job) mayDieOfResult(result []byte) bool {
 	return result != nil && (j.isChild || j.isBatchMember) && !j.resultIsOptional
 }
 
-// completeInTransaction completes the job in db. After an error, the caller must roll back.
-func (j *Job) completeInTransaction(ctx context.Context, db DB, result []byte) error {
-	err := j.writeUpdates(ctx, db, true)
-	for err == nil {
-		var refusal *dropCause
-		if refusal, err = j.tryToComplete(ctx, db, result); refusal == nil {
-			break
-		}
-		result, err = j.replaceResult(j.runner.log, result, *refusal)
+// failureText is like errorText, but adds the hint of a handler that has returned.
+func (j *Job) failureText(err error) string {
+	if j.errorHint == "" {
+		return errorText(err)
 	}
-	if sqlState(err) == "JQ001" {
-		return ErrLost
-	}
-	return withHint(err)
-}
-
-// tryToComplete returns a cause if the server refuses the result. The transaction stays usable.
-func (j *Job) tryToComplete(ctx context.Context, db DB, result []byte) (*dropCause, error) {
-	hasSavepoint := false
-	if mayBeRejected(result) {
-		hasSavepoint = errors.Is(db.QueryRow(ctx, "SAVEPOINT jobq_result").Scan(), sql.ErrNoRows)
-	}
-	var fits string
-	err := db.QueryRow(ctx, completeSQL, j.ID, j.Token, string(result), j.Queue).
-		Scan(&fits, new(*string))
-	switch {
-	case err == nil && fits != "true":
-		cause := tooLarge(result)
-		return &cause, nil
-	case hasSavepoint && isPermanent(err):
-		cause := rejectedByServer(err)
-		if errors.Is(db.QueryRow(ctx, "ROLLBACK TO jobq_result").Scan(), sql.ErrNoRows) {
-			return &cause, nil
-		}
-	}
-	return nil, err
-}
-
-// mayBeRejected reports whether the server could fail to parse JSON: its encoding may not support
-// the text, or a number may be out of range.
-func mayBeRejected(text []byte) bool {
-	for number := range largeNumbers(text) {
-		if _, exponent, _ := strings.Cut(strings.ToLower(number), "e"); len(exponent) > len("+308") {
-			return true
-		}
-	}
-	return bytes.Contains(text, []byte(`\u`)) ||
-		slices.ContainsFunc(text, func(c byte) bool { return c >= utf8.RuneSelf })
-}
-
-// replaceResult modifies a completion whose result the server has refused, so that it can be
-// resent.
-func (o *operation) replaceResult(log Logger, cause dropCause) {
-	var err error
-	if o.value, err = o.job.replaceResult(log, o.value, cause); err != nil {
-		o.action, o.text, o.final = actionFail, errorText(err), true
-	}
+	return joinTruncated(errorText(err), "Hint: "+j.errorHint)
 }

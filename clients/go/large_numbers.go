@@ -6,8 +6,10 @@ import (
 	"bytes"
 	"encoding/json"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 const (
@@ -89,4 +91,16 @@ func largeNumbers(text []byte) iter.Seq[string] {
 			}
 		}
 	}
+}
+
+// mayBeRejected reports whether the server could fail to parse JSON: its encoding may not support
+// the text, or a number may be out of range.
+func mayBeRejected(text []byte) bool {
+	for number := range largeNumbers(text) {
+		if _, exponent, _ := strings.Cut(strings.ToLower(number), "e"); len(exponent) > len("+308") {
+			return true
+		}
+	}
+	return bytes.Contains(text, []byte(`\u`)) ||
+		slices.ContainsFunc(text, func(c byte) bool { return c >= utf8.RuneSelf })
 }

@@ -290,3 +290,33 @@ func ExplainJob(ctx context.Context, db DB, id int64) (explanations []Explanatio
 	err = db.QueryRow(ctx, query, id).Scan(jsonScanner{&explanations})
 	return explanations, withHint(err)
 }
+
+// Signal sends a signal to a job, which receives it in [Job.Suspend].
+//
+// A signal that arrives early is kept until the job waits for it. It requires the manage privilege,
+// or enqueue if your role enqueued the job. The only option is [UniqueKey], which deduplicates
+// signals with the same name. Use it if the sender may retry, as webhooks do.
+//
+// The status tells you whether the signal woke the job or was stored for later. If your role has
+// only other privileges on the job's queue, the call fails with SQLSTATE 42501.
+func Signal(ctx context.Context, db DB, job int64, name string, payload any,
+	options ...SignalOption) (status SignalStatus, err error) {
+	if err := checkJobIDs(job); err != nil {
+		return "", err
+	}
+	a, err := newCallWithOptions("signal", 0, combineOptions(options))
+	if err != nil {
+		return "", err
+	}
+	var key *string
+	if arg, ok := a.args["unique_key"]; ok {
+		key = &arg.value
+	}
+	value, err := encodeValue("payload", payload)
+	if err != nil {
+		return "", fmt.Errorf("jobq: the signal is not JSON-serializable: %w", err)
+	}
+	const query = "SELECT jobq.signal($1, $2, $3::text::jsonb, $4)"
+	err = db.QueryRow(ctx, query, job, name, string(value), key).Scan(&status)
+	return status, withHint(err)
+}

@@ -39,12 +39,6 @@ type JobMiddleware = func(ctx context.Context, job *Job, next Next) error
 // note that keys, steps, signals and results are still stored unencrypted.
 type EnqueueMiddleware = func(ctx context.Context, jobs []*NewJob, next Next) error
 
-// AroundJob adds middleware around every handler, outside the definition's own middleware. The
-// first is the outermost.
-func AroundJob(middleware ...JobMiddleware) WorkerOption {
-	return func(s *workerConfig) { s.middleware = slices.Concat(s.middleware, middleware) }
-}
-
 // WithAroundJob returns a copy of the definition with added middleware around its handler, inside
 // the worker's middleware. The first is the outermost.
 func (d Definition[T]) WithAroundJob(middleware ...JobMiddleware) Definition[T] {
@@ -112,26 +106,3 @@ func runMiddleware[T any](ctx context.Context, chain []func(context.Context, T, 
 	}
 	return outcome
 }
-
-// settleError acquires mu and settles the run with the handler's or middleware's error, or nil.
-func (j *Job) settleError(err error) RunOutcome {
-	if err != nil {
-		err = validateOutcome(j, ensureUnwrappable(err))
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.settle(err)
-}
-
-// isFailure settles the run with err, and reports whether that makes it a failed attempt.
-func (j *Job) isFailure(err error) bool {
-	outcome := j.settleError(err)
-	return outcome == RunFailed || outcome == RunTimeout
-}
-
-// Payload returns the raw JSON payload, as formatted by the server.
-func (j *Job) Payload() json.RawMessage { return j.payload }
-
-// SetPayload replaces the payload that the handler receives, for example to decrypt it. Middleware
-// must call it before next.
-func (j *Job) SetPayload(payload json.RawMessage) { j.payload = payload }

@@ -270,9 +270,15 @@ func resultsColumn(ops []*operation) queryParam {
 	return queryParam{value: list}
 }
 
-func coalesce(a, b []byte) []byte {
-	if a != nil {
-		return a
+// coolDownOperation returns the cool-down to send before releasing the job, or nil if there is
+// none.
+func (o requestedOutcome) coolDownOperation(job *Job) *operation {
+	switch o.coolDown {
+	case scopeQueue:
+		return &operation{job: job, action: actionCoolDown, queue: job.Queue, delay: o.delay}
+	case scopeGroup:
+		return &operation{job: job, action: actionCoolDown, queue: job.Queue, delay: o.delay,
+			text: job.GroupKey}
 	}
-	return b
+	return nil
 }

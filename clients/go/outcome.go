@@ -74,28 +74,6 @@ func snooze(d time.Duration, scope coolDownScope, reason []string) error {
 	return &SnoozeError{Delay: d, Reason: strings.Join(reason, " "), coolDown: scope}
 }
 
-// validateOutcome returns err unchanged, unless it requests an outcome that is invalid for this
-// job. In that case, it returns an ordinary error, which fails the attempt.
-func validateOutcome(job *Job, err error) error {
-	if requested, _ := asOutcome(err); requested.coolDown == scopeGroup && job.GroupKey == "" {
-		return errors.New("jobq: CoolDownGroup requires a job with a group key")
-	}
-	return err
-}
-
-// coolDownOperation returns the cool-down to send before releasing the job, or nil if there is
-// none.
-func (o requestedOutcome) coolDownOperation(job *Job) *operation {
-	switch o.coolDown {
-	case scopeQueue:
-		return &operation{job: job, action: actionCoolDown, queue: job.Queue, delay: o.delay}
-	case scopeGroup:
-		return &operation{job: job, action: actionCoolDown, queue: job.Queue, delay: o.delay,
-			text: job.GroupKey}
-	}
-	return nil
-}
-
 // RetryIn returns an error that a handler can return to fail the attempt with err and retry after
 // d, overriding any backoff. If this was the last attempt, the job is marked dead.
 func RetryIn(d time.Duration, err error) error { return &RetryInError{Delay: d, Err: err} }

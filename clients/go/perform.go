@@ -136,3 +136,26 @@ func (j *Job) takeSignal(names []string, isDue bool) (operationResponse, error) 
 	}
 	return operationResponse{status: status}, nil
 }
+
+// performChildren implements RunMany and Start under Perform. It runs the children sequentially,
+// without retries.
+func (d Definition[T]) performChildren(
+	ctx context.Context, parent *Job, payloads []T,
+) (children []Child, err error) {
+	if !parent.performWorker.runner.handlers.has(d.queue, d.name) {
+		return nil, noHandlerError(d.name)
+	}
+	asChild := performOption(func(p *performConfig) { p.signals, p.isChild = parent.signals, true })
+	for i, payload := range payloads {
+		child := Child{ID: int64(i), State: MemberCompleted}
+		result, err := performRaw(ctx, parent.performWorker, d, payload, asChild)
+		child.Result = asStored(coalesce(result, []byte("null")))
+		if errors.Is(err, ErrSuspended) {
+			return nil, parent.checkSuspended(statusSuspended)
+		} else if err != nil {
+			child = Child{ID: child.ID, State: MemberDead, Error: err.Error()}
+		}
+		children = append(children, child)
+	}
+	return children, nil
+}

@@ -117,3 +117,17 @@ func Setting[T string | int | bool | time.Duration | []string](name string, valu
 }
 
 var settingNamePattern = regexp.MustCompile("^[a-z]+(_[a-z]+)*$")
+
+// translateForever replaces Forever in a queue's settings with the server's way to say it.
+func (a *sqlCall) translateForever() {
+	forever := formatInterval(Forever)
+	for _, name := range []string{"keep_dead", "timeout"} {
+		if a.args[name].value == forever {
+			delete(a.args, name)
+			Reset(name).apply(a)
+		}
+	}
+	if a.args["keep_completed"].value == forever {
+		a.add("keep_completed", "interval", "100 years")
+	}
+}

@@ -1,7 +1,11 @@
 package jobq
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -56,4 +60,24 @@ func (r *workerReporter) send(stopped bool) {
 		textParam(fmt.Sprint(stopped)),
 	}
 	_ = r.conn.query(0, reportWorkerSQL, args, nil)
+}
+
+const maxLoggedQueues = 10
+
+func logStartup(log Logger, worker string, queues Queues) {
+	var labels []string
+	for i, name := range slices.Sorted(maps.Keys(queues)) {
+		if i == maxLoggedQueues {
+			labels = append(labels, fmt.Sprintf("and %d more", len(queues)-i))
+			break
+		}
+		unit := "slots"
+		if queues[name] == 1 {
+			unit = "slot"
+		}
+		labels = append(labels, fmt.Sprintf("%s (%d %s)", name, queues[name], unit))
+	}
+	list := cmp.Or(strings.Join(labels, ", "), "none")
+	log.Info(fmt.Sprintf("worker %q started on queues: %s", worker, list),
+		"worker", worker, "queues", queues)
 }

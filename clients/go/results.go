@@ -344,3 +344,12 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 	}
 	r.leases.remove(o.job)
 }
+
+// replaceResult modifies a completion whose result the server has refused, so that it can be
+// resent.
+func (o *operation) replaceResult(log Logger, cause dropCause) {
+	var err error
+	if o.value, err = o.job.replaceResult(log, o.value, cause); err != nil {
+		o.action, o.text, o.final = actionFail, errorText(err), true
+	}
+}

@@ -15,8 +15,6 @@ const (
 	poolLogInterval   = time.Second           // explain_job shows the errors that we don't log
 )
 
-var errNotStarted = errors.New("the handler was never started")
-
 // jobRunner runs the handlers for claimed jobs, within each queue's concurrency limit, and passes
 // their outcomes to the resultWriter.
 type jobRunner struct {

@@ -131,24 +131,3 @@ func (j *Job) useName(used *usedNames, name string) error {
 	}
 	return nil
 }
-
-// namedStep calls work as a step, with its qualified name.
-func (j *Job) namedStep(
-	ctx context.Context, localName string, work func(ctx context.Context, name string) error,
-) error {
-	name, err := j.qualifyName(ctx, localName)
-	if err != nil {
-		return err
-	}
-	return j.guard(j.step(ctx, name, func(ctx context.Context) error {
-		used := j.usedNames()
-		if err := j.useName(used, name); err != nil {
-			return err
-		}
-		err := work(ctx, name)
-		if err != nil {
-			used.steps.Delete(name) // so that the handler can retry the step
-		}
-		return err
-	}))
-}

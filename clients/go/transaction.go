@@ -3,51 +3,13 @@ package jobq
 import (
 	"cmp"
 	"context"
-	"sync"
+	"database/sql"
+	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
-
-// jobTransaction is the transaction in which a job's steps and waits are stored. A connection can't
-// be used concurrently, so the statements of parallel steps take turns.
-type jobTransaction struct {
-	db         DB
-	isHandlers bool // begun for a transactional handler, rather than by RunAllIn's caller
-
-	mu     sync.Mutex // held during a statement
-	closed bool
-}
-
-// use runs a statement, unless the transaction is closed.
-func (t *jobTransaction) use(statement func() error) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed {
-		return pgx.ErrTxClosed
-	}
-	return statement()
-}
-
-// close waits for the current statement, and rejects later ones. Steps can outlive their handler,
-// and must not interfere with the commit, the rollback or the connection's next transaction.
-func (t *jobTransaction) close() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.closed = true
-}
-
-// QueryRow defers the query until Scan, because the connection is busy until then.
-func (t *jobTransaction) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
-	return scanFunc(func(targets ...any) error {
-		return t.use(func() error { return t.db.QueryRow(ctx, query, args...).Scan(targets...) })
-	})
-}
-
-type scanFunc func(targets ...any) error
-
-func (f scanFunc) Scan(targets ...any) error { return f(targets...) }
 
 // handlerTx is the pgx.Tx that a handler receives. It cannot be committed, and its Exec and
 // QueryRow calls take turns with the library's own statements.
@@ -134,4 +96,71 @@ func (j *Job) leaveTransaction(committed RunOutcome, outer *jobTransaction) {
 	j.rollBack()
 	j.lockedByTx = false
 	j.sendUpdates(false)
+}
+
+// completeSQL doesn't raise an error for an oversized result, which would abort the transaction. It
+// leaves the job active instead.
+const completeSQL = `SELECT fits::text, CASE WHEN fits THEN jobq.complete($1, $2, value)::text END
+	FROM CAST(nullif($3::text, '') AS jsonb) value,
+		coalesce(value IS NULL OR jobq._result_fits($4::text, value), true) fits`
+
+// completeInTransaction completes the job in db. After an error, the caller must roll back.
+func (j *Job) completeInTransaction(ctx context.Context, db DB, result []byte) error {
+	err := j.writeUpdates(ctx, db, true)
+	for err == nil {
+		var refusal *dropCause
+		if refusal, err = j.tryToComplete(ctx, db, result); refusal == nil {
+			break
+		}
+		result, err = j.replaceResult(j.runner.log, result, *refusal)
+	}
+	if sqlState(err) == "JQ001" {
+		return ErrLost
+	}
+	return withHint(err)
+}
+
+// tryToComplete returns a cause if the server refuses the result. The transaction stays usable.
+func (j *Job) tryToComplete(ctx context.Context, db DB, result []byte) (*dropCause, error) {
+	hasSavepoint := false
+	if mayBeRejected(result) {
+		hasSavepoint = errors.Is(db.QueryRow(ctx, "SAVEPOINT jobq_result").Scan(), sql.ErrNoRows)
+	}
+	var fits string
+	err := db.QueryRow(ctx, completeSQL, j.ID, j.Token, string(result), j.Queue).
+		Scan(&fits, new(*string))
+	switch {
+	case err == nil && fits != "true":
+		cause := tooLarge(result)
+		return &cause, nil
+	case hasSavepoint && isPermanent(err):
+		cause := rejectedByServer(err)
+		if errors.Is(db.QueryRow(ctx, "ROLLBACK TO jobq_result").Scan(), sql.ErrNoRows) {
+			return &cause, nil
+		}
+	}
+	return nil, err
+}
+
+var (
+	errCommitInHandler = Discard("a handler must not commit its transaction: return nil to commit")
+	errTxEnded         = Discard(
+		"a transactional handler must not commit or roll back its transaction. " +
+			"The job is not retried, because that could repeat its writes")
+	errSwallowedSuspension = errors.New(
+		"a transactional handler ignored ErrSuspended: return that error instead")
+)
+
+// isTxClosedError reports whether err came from using a transaction after Commit or Rollback, as
+// opposed to a broken connection. It returns false once ctx is done, because database/sql then
+// rolls back automatically.
+func isTxClosedError(ctx context.Context, err error) bool {
+	return ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || errors.Is(err, pgx.ErrTxClosed))
+}
+
+// txHasEnded reports whether a failed handler committed or rolled back its transaction, either
+// through the driver or in SQL. It probes with SAVEPOINT, which fails outside a transaction.
+func txHasEnded(ctx context.Context, db DB) bool {
+	err := db.QueryRow(ctx, "SAVEPOINT jobq").Scan()
+	return isTxClosedError(ctx, err) || sqlState(err) == "25P01"
 }

@@ -5,6 +5,7 @@ package jobq
 
 import (
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 	"time"
@@ -75,3 +76,19 @@ func (j *Job) guard(err error) error {
 	}
 	return err
 }
+
+// ensureUnwrappable returns an error that is safe to pass to errors.Is and errors.As. It returns
+// err unchanged unless one of its methods panics, which typically happens with a typed nil pointer.
+func ensureUnwrappable(err error) (safe error) {
+	defer func() {
+		if p := recover(); p != nil {
+			safe = fmt.Errorf("the handler returned a %T that cannot be unwrapped (%v): %s",
+				err, p, errorText(err))
+		}
+	}()
+	_ = errors.Is(err, errNotStarted) // never matches, so this unwraps the whole chain
+	_, _ = asOutcome(err)
+	return err
+}
+
+var errNotStarted = errors.New("the handler was never started")

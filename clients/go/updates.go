@@ -1,56 +1,21 @@
 package jobq
 
 import (
-	"bytes"
-	"context"
+	"encoding/json"
 	"fmt"
 	"math"
-	"slices"
-	"time"
 )
 
-const (
-	flushInterval    = 100 * time.Millisecond // how often log lines and costs are sent
-	maxUpdateBytes   = 100000                 // log bytes per operation
-	maxBatchBytes    = 1000000                // log bytes per statement
-	maxBufferedLines = 100000                 // unsent log lines per job
-	maxBufferedBytes = 8000000                // unsent log bytes per job
-)
-
-const progressInterval = time.Second // minimum time between a job's progress updates
-
-const maxHandOver = 500 * time.Millisecond // how long a transaction waits for the results loop
-
-// A finished job's unsent log lines count toward maxUnsentOperations, at one operation per
-// logBytesPerOperation bytes. Without this backpressure, unsent logs would pile up as new jobs
-// start.
-const logBytesPerOperation = 100
-
-// storeUpdatesSQL is a select list that stores the log lines and cost for job j with token t.
-const storeUpdatesSQL = `CASE WHEN lines IS NOT NULL THEN jobq.log(j, t, lines::jsonb, seq::int)::text END,
-	CASE WHEN cost IS NOT NULL THEN jobq.set_cost(j, t, cost::int)::text END`
-
-// updateBuffer holds a job's log lines, cost and progress until they are sent in the background.
-type updateBuffer struct {
-	lines          [][]byte
-	size           int  // total bytes in lines
-	dropped        int  // lines dropped since the job log last said so
-	dropLogged     bool // we have already warned about dropped lines
-	cost           string
-	seq            int  // number of lines already taken for sending
-	flushScheduled bool // the job is waiting for its flush timer or for collectUpdates
-
-	progress       []byte    // the latest value, if it has not been sent
-	nextProgressAt time.Time // the earliest time for the next periodic update
-
-	unconfirmed []*operation // updates that the results loop has yet to store, in order
-}
-
-// confirm records that the server has responded to an update. The caller must hold mu.
-func (b *updateBuffer) confirm(o *operation) {
-	if i := slices.Index(b.unconfirmed, o); i >= 0 {
-		b.unconfirmed = slices.Delete(b.unconfirmed, i, i+1)
+// Progress reports the job's progress as any JSON value, for [GetJob] and the dashboard.
+//
+// It returns immediately, so call it as often as you like. The worker stores the latest value at
+// most once a second. The value is encoded as in [Job.Log], with the same errors.
+func (j *Job) Progress(value any) error {
+	text, err := j.encodeReport("progress value", value)
+	if err == nil {
+		j.bufferUpdate(func() { j.updates.progress = text })
 	}
+	return err
 }
 
 // Log appends a JSON value to the job log, which you can stream with [Follow].
@@ -69,24 +34,6 @@ func (j *Job) Log(value any) error {
 	return err
 }
 
-// addLine buffers a log line. If the buffer is full, it drops the oldest lines, as the server does.
-// The caller must hold mu.
-func (j *Job) addLine(text []byte) {
-	buf := j.updates
-	buf.lines, buf.size = append(buf.lines, text), buf.size+len(text)
-	for len(buf.lines) > maxBufferedLines || buf.size > maxBufferedBytes && len(buf.lines) > 1 {
-		buf.size -= len(buf.lines[0])
-		buf.lines[0], buf.lines = nil, buf.lines[1:]
-		buf.dropped++
-		if !buf.dropLogged {
-			buf.dropLogged = true
-			j.log(j.runner.log.Warn,
-				"is logging faster than the server can store the lines, so the oldest lines are "+
-					"being dropped")
-		}
-	}
-}
-
 // SetCost reports this attempt's actual cost, such as the API tokens it used.
 //
 // The cost must be a non-negative 32-bit integer, and replaces the estimate counted against the
@@ -99,230 +46,25 @@ func (j *Job) SetCost(cost int) error {
 	return nil
 }
 
-// bufferUpdate calls change with mu held to modify the job's update buffer, and schedules a flush.
-// It does nothing if the job has finished or lost its lease.
-func (j *Job) bufferUpdate(change func()) {
-	if j.runner == nil {
-		return
+// encodeReport encodes a log line or progress value. These are not worth failing a job for, so it
+// keeps whatever encoding/json can encode, and logs a warning if that is not everything.
+func (j *Job) encodeReport(what string, value any) ([]byte, error) {
+	switch v := value.(type) {
+	case error:
+		return json.Marshal(errorText(v))
+	case string:
+		return json.Marshal(escapeUnstorable(v))
 	}
-	j.runner.mu.Lock()
-	defer j.runner.mu.Unlock()
-	if j.isOver() {
-		return
+	text, problem := encodeValue("value", value)
+	if problem == nil {
+		return text, nil
 	}
-	if j.updates == nil {
-		j.updates = &updateBuffer{}
+	text, err := json.Marshal(value)
+	if err != nil {
+		return nil, fmt.Errorf("jobq: the %s is not JSON-serializable: %w", what, problem)
 	}
-	change()
-	j.scheduleFlush()
-}
-
-// scheduleFlush adds the job to the next periodic flush. Timers are aligned to flushInterval, so
-// that updates from all jobs are batched into one statement. The caller must hold mu.
-func (j *Job) scheduleFlush() {
-	if j.updates.flushScheduled || j.slots == nil { // RunAllIn has no results loop
-		return
+	if !j.warnedAboutReport.Swap(true) {
+		j.log(j.logger().Warn, "has a "+what+" that is not stored in full: "+problem.Error())
 	}
-	j.updates.flushScheduled = true
-	time.AfterFunc(time.Until(time.Now().Truncate(flushInterval).Add(flushInterval)), func() {
-		j.runner.results.markUpdatesDue(j)
-	})
-}
-
-// markUpdatesDue tells the results loop to send the job's buffered updates in its next round.
-func (r *resultWriter) markUpdatesDue(j *Job) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.updatesDue = append(r.updatesDue, j)
-	r.workReady.Signal()
-}
-
-// collectUpdates queues the buffered updates that are due, skipping jobs whose earlier updates are
-// still postponed. It only runs between rounds, so during an outage, log lines stay in each job's
-// bounded buffer. The caller must hold mu.
-func (r *resultWriter) collectUpdates() {
-	due := r.updatesDue
-	r.updatesDue = nil
-	for _, j := range due {
-		if r.postponed.hasUpdates(j) {
-			r.updatesDue = append(r.updatesDue, j)
-			continue
-		}
-		j.updates.flushScheduled = false
-		j.sendUpdates(!j.finishingInTx && time.Now().After(j.updates.nextProgressAt))
-		if j.updates.progress != nil && !j.isOver() {
-			j.scheduleFlush()
-		}
-	}
-}
-
-// takeUpdates removes the cost and about maxBytes of the oldest log lines from the job's buffer,
-// and returns them as an operation. It returns nil if there is nothing to send. The caller must
-// hold mu.
-func (j *Job) takeUpdates(maxBytes int) *operation {
-	buf, count, size := j.updates, 0, 0
-	if buf == nil {
-		return nil
-	}
-	if buf.dropped > 0 { // add this at the end, because the server also drops the oldest lines
-		const format = `"jobq: dropped %d earlier log lines: the buffer was full"`
-		notice := fmt.Appendf(nil, format, buf.dropped)
-		buf.lines, buf.size, buf.dropped = append(buf.lines, notice), buf.size+len(notice), 0
-	}
-	for ; count < len(buf.lines) && size < maxBytes; count++ {
-		size += len(buf.lines[count])
-	}
-	if count == 0 && buf.cost == "" {
-		return nil
-	}
-	buf.seq, buf.size = buf.seq+count, buf.size-size
-	o := &operation{
-		job: j, action: actionUpdate, lines: buf.lines[:count:count], seq: buf.seq, text: buf.cost,
-	}
-	buf.lines, buf.cost = buf.lines[count:], ""
-	if j.isOver() {
-		o.extraWeight = size / logBytesPerOperation
-	}
-	return o
-}
-
-// sendUpdates queues the job's buffered updates for the results loop. Log lines and the cost stay
-// buffered while the handler's transaction has the job locked. The caller must hold mu.
-func (j *Job) sendUpdates(withProgress bool) {
-	buf := j.updates
-	if buf == nil || !j.holdsLease() || j.slots == nil {
-		return
-	}
-	send := func(o *operation) {
-		buf.unconfirmed = append(buf.unconfirmed, o)
-		j.runner.results.add(o)
-	}
-	if withProgress && buf.progress != nil {
-		send(&operation{job: j, action: actionProgress, value: buf.progress})
-		buf.progress, buf.nextProgressAt = nil, time.Now().Add(progressInterval)
-	}
-	for !j.lockedByTx {
-		o := j.takeUpdates(maxUpdateBytes)
-		if o == nil {
-			return
-		}
-		send(o)
-	}
-}
-
-// writeUpdates stores the buffered updates before a call in the handler's transaction, db. They go
-// through the results connection if possible, so that they survive a rollback. If the transaction
-// has already locked the job, they are written in the transaction instead.
-func (j *Job) writeUpdates(ctx context.Context, db DB, withProgress bool) error {
-	updates, err := j.handOver(ctx, withProgress)
-	for i := 0; i < len(updates) && err == nil; i++ {
-		err = updates[i].writeIn(ctx, db)
-	}
-	return err
-}
-
-// handOver flushes the job's buffered updates before the handler's transaction locks the job. It
-// returns the updates that may not have been stored, which the transaction must write itself. The
-// results loop may still send them, but the server ignores log lines whose seq it has seen.
-//
-// An update is postponed if the transaction already holds that lock, for example after replacing
-// the job's own unique key. And behind a full pooler, the results connection may be waiting for the
-// very server connection that the transaction occupies, so we can't wait for long.
-func (j *Job) handOver(ctx context.Context, withProgress bool) (updates []operation, err error) {
-	j.runner.mu.Lock()
-	defer j.runner.mu.Unlock()
-	buf := j.updates
-	if buf == nil {
-		j.lockedByTx = true
-		return nil, nil
-	}
-	j.sendUpdates(withProgress)
-	j.lockedByTx = true
-	// Progress is left to the results loop for as long as possible, because other sessions would
-	// not see it until the transaction commits.
-	isNeeded := func(o *operation) bool {
-		return !o.handedOver && (withProgress || o.action == actionUpdate)
-	}
-	if slices.ContainsFunc(buf.unconfirmed, isNeeded) {
-		barrier := &operation{action: actionHandOver}
-		j.send(barrier)
-		j.runner.mu.Unlock()
-		limited, cancel := context.WithTimeout(ctx, maxHandOver)
-		_, _ = j.awaitResponse(limited, barrier)
-		cancel()
-		j.runner.mu.Lock()
-	}
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	for _, o := range buf.unconfirmed {
-		if isNeeded(o) {
-			o.handedOver = true
-			updates = append(updates, operation{
-				job: j, action: o.action, value: o.value, lines: o.lines, seq: o.seq, text: o.text,
-			})
-		}
-	}
-	if o := j.takeUpdates(math.MaxInt); o != nil {
-		// Omit seq: concurrent steps can write out of order, and only this transaction sends these
-		// lines.
-		o.seq = 0
-		updates = append(updates, *o)
-	}
-	return updates, nil
-}
-
-// writeIn stores an update in the handler's transaction, db.
-func (o *operation) writeIn(ctx context.Context, db DB) error {
-	if o.action == actionProgress {
-		return db.QueryRow(ctx, "SELECT jobq.progress($1, $2, $3::text::jsonb)::text",
-			o.job.ID, o.job.Token, string(o.value)).Scan(new(*string))
-	}
-	return db.QueryRow(ctx, `SELECT `+storeUpdatesSQL+` FROM (VALUES ($1::bigint, $2::bigint,
-		nullif($3::text, ''), nullif($4::int, 0), nullif($5::text, ''))) x(j, t, lines, seq, cost)`,
-		o.job.ID, o.job.Token, o.linesJSON(), o.seq, o.text).Scan(new(*string), new(*string))
-}
-
-// sendUpdateBatches splits updates into statements of about maxBatchBytes, because a statement
-// needs several times its own size in memory.
-func (r *resultWriter) sendUpdateBatches(ops []*operation, wait time.Duration) {
-	first, size := 0, 0
-	for i, o := range ops {
-		for _, line := range o.lines {
-			size += len(line)
-		}
-		if size >= maxBatchBytes || i == len(ops)-1 {
-			r.sendBatch(ops[first:i+1], wait)
-			first, size = i+1, 0
-		}
-	}
-}
-
-func (o *operation) linesJSON() string {
-	if len(o.lines) == 0 {
-		return ""
-	}
-	return "[" + string(bytes.Join(o.lines, []byte(","))) + "]"
-}
-
-// recoverUpdate bisects a rejected update to isolate the bad log line or cost.
-func (r *resultWriter) recoverUpdate(o *operation, err error) {
-	r.mu.Lock()
-	o.job.updates.confirm(o) // it would fail the handler's transaction, too
-	r.mu.Unlock()
-	switch {
-	case sqlState(err) == "JQ001": // lost lease, which the heartbeat or outcome will report
-	case classifyError(err) == classRejected &&
-		(len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
-		half := max(len(o.lines)/2, 1)
-		first := &operation{job: o.job, action: actionUpdate, lines: o.lines[:half],
-			seq: o.seq - len(o.lines) + half}
-		r.sendBatch([]*operation{first}, minLockTimeout)
-		o.lines = o.lines[half:]
-		r.sendBatch([]*operation{o}, minLockTimeout)
-	case len(o.lines) > 0:
-		o.job.log(r.log.Error, "could not store some log lines: "+describeError(err))
-	default:
-		o.job.log(r.log.Error, "could not store its cost: "+describeError(err))
-	}
+	return escapeUnstorableJSON(text), nil
 }

@@ -140,25 +140,9 @@ func withoutContents(err error) error {
 	return errors.New(quotedText.ReplaceAllString(err.Error(), `"..."`))
 }
 
-// encodeReport encodes a log line or progress value. These are not worth failing a job for, so it
-// keeps whatever encoding/json can encode, and logs a warning if that is not everything.
-func (j *Job) encodeReport(what string, value any) ([]byte, error) {
-	switch v := value.(type) {
-	case error:
-		return json.Marshal(errorText(v))
-	case string:
-		return json.Marshal(escapeUnstorable(v))
+func coalesce(a, b []byte) []byte {
+	if a != nil {
+		return a
 	}
-	text, problem := encodeValue("value", value)
-	if problem == nil {
-		return text, nil
-	}
-	text, err := json.Marshal(value)
-	if err != nil {
-		return nil, fmt.Errorf("jobq: the %s is not JSON-serializable: %w", what, problem)
-	}
-	if !j.warnedAboutReport.Swap(true) {
-		j.log(j.logger().Warn, "has a "+what+" that is not stored in full: "+problem.Error())
-	}
-	return escapeUnstorableJSON(text), nil
+	return b
 }

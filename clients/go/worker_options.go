@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"slices"
 	"time"
 )
 
@@ -124,4 +125,13 @@ func (s *workerConfig) validate() error {
 		return fmt.Errorf(`jobq: Groups must be "big" or "small", not %q`, size)
 	}
 	return nil
+}
+
+// Log sets the worker's logger. The default is slog.Default().
+func Log(logger Logger) WorkerOption { return func(s *workerConfig) { s.log = logger } }
+
+// AroundJob adds middleware around every handler, outside the definition's own middleware. The
+// first is the outermost.
+func AroundJob(middleware ...JobMiddleware) WorkerOption {
+	return func(s *workerConfig) { s.middleware = slices.Concat(s.middleware, middleware) }
 }

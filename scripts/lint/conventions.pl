@@ -481,7 +481,7 @@ sub events
 {
 	my %lists = (
 		'clients/node/src/client/subscribe.ts' => qr/const QUEUE_EVENTS\b.*? = (.*?) satisfies/s,
-		'clients/go/subscribe.go' => qr/\nconst \((.*?)\n\)/s,
+		'clients/go/events.go' => qr/\nconst \((.*?)\n\)/s,
 		'clients/python/src/jobq/_literals.py' => qr/\nQueueEvent = Literal(.*?)\n\]/s,
 		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);
 	my $chosen = sub {

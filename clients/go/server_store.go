@@ -6,6 +6,8 @@ package jobq
 import (
 	"context"
 	"encoding/json"
+	"strings"
+	"time"
 )
 
 // finishedWaits is the result of jobq._finished_waits.
@@ -56,47 +58,6 @@ func (j *Job) findChildren(step string, failed []failedChild) (children []Child,
 		children = append(children, child)
 	}
 	return children, nil
-}
-
-// checkedWait is like lifecycle.wait, but also goes on from the failures that the handler has
-// received. It rejects a bulk handler, and logs concurrent waits.
-func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send func() error) error {
-	wasFatal := j.fatalError() != nil
-	err := j.wait(ctx, func() (found bool, err error) {
-		if j.member != nil {
-			return false, errWaitInChunk
-		}
-		if found, err = find(); found && err == nil {
-			err = j.goOn(j.tx.Load())
-		}
-		return found, err
-	}, func() error {
-		if err := j.goOn(j.tx.Load()); err != nil {
-			return err
-		}
-		return send()
-	})
-	if err == errConcurrentWaits && !wasFatal && j.runner != nil {
-		// The error won't be stored if the other wait suspends the job.
-		j.log(j.runner.log.Error, "tried to wait concurrently: "+err.Error())
-	}
-	return j.guard(err)
-}
-
-// checkSuspended returns an error if the response to a wait has this status because the job was
-// suspended or cancelled. Either one releases the lease.
-func (j *Job) checkSuspended(status string) error {
-	if status != statusSuspended && status != statusCancelled {
-		return nil
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if tx := j.tx.Load(); tx != nil && tx.isHandlers {
-		j.suspendInTransaction(RunOutcome(status))
-	} else {
-		j.end(RunOutcome(status))
-	}
-	return j.errIfOver()
 }
 
 // execute runs query in tx. If tx is nil, it sends request through the results loop instead, and
@@ -180,4 +141,117 @@ func (j *Job) awaitResponse(ctx context.Context, o *operation) (resp operationRe
 	case <-j.runner.state.closed:
 		return resp, abortErrors[AbortStop]
 	}
+}
+
+func (j *Job) saveStep(tx *jobTransaction, name string, value []byte) error {
+	_, err := j.execute(tx, &operation{action: actionStep, text: name, value: value},
+		"SELECT jobq._step($1, $2, $3, $4::text::jsonb, false), NULL", name, string(value))
+	if err == nil {
+		j.onSaved(tx, name)
+	} else if isPermanent(err) {
+		err = j.failUnstorable(name, err)
+	}
+	return err
+}
+
+// onSaved restores the job's attempts, as the server does when it saves a step under a new name,
+// unless a failure would roll that step back.
+func (j *Job) onSaved(tx *jobTransaction, name string) {
+	if _, isOld := j.storedStep(name); !isOld && (tx == nil || !tx.isHandlers) {
+		j.attemptsUsed.Store(1)
+	}
+}
+
+// isPermanent reports whether the server rejected a step for a reason that a retry cannot fix:
+// invalid data, a PostgreSQL limit, too many steps or an oversized result.
+func isPermanent(err error) bool {
+	state := sqlState(err)
+	return strings.HasPrefix(state, "22") || strings.HasPrefix(state, "54") ||
+		state == "JQ003" || state == "JQ004"
+}
+
+// suspendSQL is a FROM item that suspends job j with token t. names is a JSON array of signal
+// names.
+const suspendSQL = `LATERAL jobq.suspend(j, t, name, d::interval,
+	any_of => ARRAY(SELECT jsonb_array_elements_text(names::jsonb)))`
+
+func (j *Job) sendSuspend(
+	wait string, names []string, timeout time.Duration,
+) (operationResponse, error) {
+	delay, err := formatTimeout(timeout)
+	if err != nil {
+		return operationResponse{}, err
+	}
+	if j.runner == nil {
+		return j.takeSignal(names, timeout < 0)
+	}
+	anyOf, _ := json.Marshal(append([]string{}, names...))
+	request := &operation{action: actionSuspend, text: wait, value: anyOf, delay: delay}
+	return j.execute(j.tx.Load(), request, `SELECT status, payload::text
+		FROM (VALUES ($1::bigint, $2::bigint, $3::text, nullif($4::text, ''), $5::text))
+			x(j, t, name, d, names), `+suspendSQL, wait, request.delay, string(anyOf))
+}
+
+// awaitChildrenSQL is a FROM item that spawns and awaits the children of job j with token t. It
+// produces the columns status and children. The status is NULL if queue q must be created first.
+const awaitChildrenSQL = `LATERAL (
+	SELECT min(status) AS status, json_agg(json_build_object('ID', job_id, 'State', state,
+		'Result', result, 'Error', error) ORDER BY i)::text AS children
+	FROM jobq.await(j, t, jobq.spawn(j, t, step, jobs::jsonb))
+		WITH ORDINALITY a(status, job_id, state, result, error, i)
+	WHERE NOT jobq._can_create_queue(q)) c`
+
+// spawnSQL is like awaitChildrenSQL, but is an expression for the status, and does not wait.
+const spawnSQL = `CASE WHEN NOT jobq._can_create_queue(q)
+	THEN jobq._spawn(j, t, step, jobs::jsonb) END`
+
+// spawnArgumentsSQL is a FROM item with the arguments of either statement, for a single job.
+const spawnArgumentsSQL = `(VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text))
+	x(j, t, step, jobs, q)`
+
+// awaitChildren calls jobq.spawn and jobq.await. It returns ErrSuspended if the children have not
+// all finished.
+func (j *Job) awaitChildren(step string, jobs []byte, queue string) (children []Child, err error) {
+	resp, err := j.spawn(j.tx.Load(),
+		operation{action: actionAwait, text: step, value: jobs, queue: queue},
+		`SELECT status, children FROM `+spawnArgumentsSQL+`, `+awaitChildrenSQL)
+	if err == nil {
+		err = j.checkSuspended(resp.status)
+	}
+	if err == nil && resp.status != "" {
+		err = json.Unmarshal(resp.value, &children)
+	}
+	return children, err
+}
+
+// spawn sends a request that enqueues child jobs. If their queue does not exist and the role may
+// create queues, it creates the queue and retries.
+func (j *Job) spawn(
+	tx *jobTransaction, request operation, query string,
+) (operationResponse, error) {
+	step, queue := request.text, request.queue
+	send := func() (operationResponse, error) {
+		fresh := request // the results loop owns each operation that it gets
+		resp, err := j.execute(tx, &fresh, query, step, string(request.value), queue)
+		if resp.status == statusCancel {
+			return resp, abortErrors[AbortCancelled]
+		}
+		if err == nil && resp.status != "" {
+			j.onSaved(tx, step)
+		}
+		return resp, err
+	}
+	resp, err := send()
+	if err != nil || resp.status != "" {
+		return resp, err
+	}
+	if tx != nil {
+		_, err = CreateQueue(j.ctx, tx, queue, OnConflict(ConflictKeep))
+	} else {
+		_, err = j.execute(nil, &operation{action: actionCreateQueue, queue: queue}, "")
+	}
+	if err != nil {
+		return resp, err
+	}
+	return send()
 }

@@ -1,0 +1,134 @@
+package jobq
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+)
+
+// Suspend waits for the next signal with this name, without occupying a worker.
+//
+// If no signal has arrived, Suspend returns [ErrSuspended], which the handler must return
+// immediately. When the signal arrives, the handler runs again from the top, so put earlier side
+// effects in steps. This includes a transactional handler's writes, because suspending commits its
+// transaction.
+//
+// Each call consumes one signal. A job can wait for only one thing at a time, so a second wait from
+// another goroutine marks it dead. By default, later jobs in the same FIFO group wait too.
+//
+// Suspend first waits for any steps that are running in other goroutines. So inside a step, pass it
+// the step's context, or it would wait for that step as well.
+//
+// After [Job.SaveCheckpoint], waiting again under a name that this run has already used marks the
+// job dead, because a replay would receive the earlier signals again. In such a loop, use
+// [Job.SuspendAny] and put the cursor in the wait's name.
+//
+// The timeout can be [Forever] or [NoWait]. A negative timeout has already expired, and 0 is an
+// error, because it could mean either.
+//
+// It returns true after decoding the signal's payload into value, which is a pointer or nil, and
+// false on timeout. It returns an error if the payload does not fit value.
+func (j *Job) Suspend(
+	ctx context.Context, name string, timeout time.Duration, value any,
+) (bool, error) {
+	first, err := j.SuspendAny(ctx, name, []string{name}, timeout, value)
+	return first != "", err
+}
+
+// SuspendAny is like [Job.Suspend], but waits for whichever of several signals arrives first. It
+// returns that signal's name, or "" on timeout. The wait argument only labels the wait.
+func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeout time.Duration,
+	value any) (string, error) {
+	resp, err := j.suspend(ctx, wait, names, timeout)
+	if err != nil || resp.status == statusTimeout {
+		return "", err
+	}
+	var first struct {
+		Name    string
+		Payload json.RawMessage
+	}
+	if err = json.Unmarshal(resp.value, &first); err == nil && value != nil {
+		err = decodeValue("payload", first.Payload, value)
+	}
+	if err != nil {
+		return "", fmt.Errorf("jobq: cannot decode signal %q: %w", first.Name, err)
+	}
+	return first.Name, nil
+}
+
+func (j *Job) suspend(
+	ctx context.Context, name string, names []string, timeout time.Duration,
+) (resp operationResponse, err error) {
+	if name, err = j.qualifyName(ctx, name); err != nil {
+		return resp, err
+	}
+	used, wait := j.usedNames(), ""
+	find := func() (bool, error) {
+		if err := j.checkWaitName(used, name, names); err != nil {
+			return false, err
+		}
+		if wait = used.nextWaitName(name); !j.hasFinishedWaits {
+			return false, nil
+		}
+		finished, err := j.loadFinishedWaits()
+		if err != nil {
+			return false, err
+		}
+		earlier, found := finished.Waits[wait]
+		if found {
+			resp = operationResponse{status: earlier.Status, value: earlier.Payload}
+			used.recordWait(name, wait)
+		}
+		return found, nil
+	}
+	err = j.checkedWait(ctx, find, func() (err error) {
+		if resp, err = j.sendSuspend(wait, names, timeout); err != nil {
+			return err
+		}
+		used.recordWait(name, wait)
+		return j.checkSuspended(resp.status)
+	})
+	return resp, err
+}
+
+// checkedWait is like lifecycle.wait, but also goes on from the failures that the handler has
+// received. It rejects a bulk handler, and logs concurrent waits.
+func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send func() error) error {
+	wasFatal := j.fatalError() != nil
+	err := j.wait(ctx, func() (found bool, err error) {
+		if j.member != nil {
+			return false, errWaitInChunk
+		}
+		if found, err = find(); found && err == nil {
+			err = j.goOn(j.tx.Load())
+		}
+		return found, err
+	}, func() error {
+		if err := j.goOn(j.tx.Load()); err != nil {
+			return err
+		}
+		return send()
+	})
+	if err == errConcurrentWaits && !wasFatal && j.runner != nil {
+		// The error won't be stored if the other wait suspends the job.
+		j.log(j.runner.log.Error, "tried to wait concurrently: "+err.Error())
+	}
+	return j.guard(err)
+}
+
+// checkSuspended returns an error if the response to a wait has this status because the job was
+// suspended or cancelled. Either one releases the lease.
+func (j *Job) checkSuspended(status string) error {
+	if status != statusSuspended && status != statusCancelled {
+		return nil
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if tx := j.tx.Load(); tx != nil && tx.isHandlers {
+		j.suspendInTransaction(RunOutcome(status))
+	} else {
+		j.end(RunOutcome(status))
+	}
+	return j.errIfOver()
+}
