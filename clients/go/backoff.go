@@ -9,21 +9,20 @@ import (
 
 const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the longest delay for jobq.fail
 
-// wouldRetry reports whether the job would be retried if the current step's error failed it now.
-func (j *Job) wouldRetry(ctx context.Context, err error) bool {
-	if j.IsLastAttempt() { // always true in Perform
+func (s serverStore) wouldRetry(ctx context.Context, err error) bool {
+	if s.run.IsLastAttempt() {
 		return false
 	}
-	plan := j.planRetry(err)
-	j.scope(ctx).retryPlan = &plan // nobody reads this until the step has become a failedCall
+	plan := s.run.planRetry(err)
+	s.run.scope(ctx).retryPlan = &plan // nobody reads this until the step has become a failedCall
 	return !plan.noRetry
 }
 
 // planRetry decides how the job is retried after this error. The caller must not hold mu, because
 // this runs application code.
-func (j *Job) planRetry(err error) retryPlan {
+func (j *jobRun) planRetry(err error) retryPlan {
 	requested, isExplicit := asOutcome(err)
-	backoff, attemptsUsed := j.runner.handlers.forJob(j).backoff, j.attemptsUsed.Load()
+	backoff, attemptsUsed := j.handler.backoff, j.attemptsUsed.Load()
 	switch {
 	case requested.noRetry || j.fatalError() != nil:
 		return retryPlan{noRetry: true}
@@ -45,16 +44,16 @@ func (j *Job) planRetry(err error) retryPlan {
 			return plan
 		}
 	}
-	delay, noRetry := j.runner.callBackoff(j, backoff, int(attemptsUsed), err)
+	delay, noRetry := j.callBackoff(backoff, int(attemptsUsed), err)
 	return retryPlan{delay, noRetry, attemptsUsed}
 }
 
-func (r *jobRunner) callBackoff(
-	job *Job, backoff BackoffFunc, attemptsUsed int, err error,
+func (j *jobRun) callBackoff(
+	backoff BackoffFunc, attemptsUsed int, err error,
 ) (delay string, noRetry bool) {
 	defer func() {
 		if p := recover(); p != nil {
-			job.log(r.log.Error,
+			j.log(j.logger.Error,
 				"will use the queue's backoff because its backoff function failed",
 				"err", panicError(p))
 		}
@@ -63,11 +62,11 @@ func (r *jobRunner) callBackoff(
 	requested, isOutcome := asOutcome(choice)
 	switch {
 	case choice == nil:
-	case !isOutcome || requested.action != actionFail:
-		job.log(r.log.Error, "will use the queue's backoff because its backoff function did "+
+	case !isOutcome || requested.kind != RunFailed:
+		j.log(j.logger.Error, "will use the queue's backoff because its backoff function did "+
 			"not return RetryIn, Discard or nil", "err", choice)
 	case requested.retryIn < 0 || requested.retryIn > maxRetryDelay:
-		job.log(r.log.Error, "will use the queue's backoff because its retry delay is invalid",
+		j.log(j.logger.Error, "will use the queue's backoff because its retry delay is invalid",
 			"err", fmt.Errorf("%v is not between 0 and 100 years", requested.retryIn))
 	default:
 		return requested.delay, requested.noRetry

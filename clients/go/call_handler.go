@@ -6,11 +6,30 @@ import (
 	"runtime/debug"
 )
 
-// callHandler runs the job's middleware and handler, converting a panic into an error. If the
-// handler fails, it also calls the backoff function. The result and error are stored through
+// runHandler runs the job's middleware and handler, as described for invoke. If the handler fails,
+// it also calls the backoff function.
+func (j *jobRun) runHandler(result *[]byte, err *error) {
+	defer func() {
+		if *err == nil {
+			return
+		}
+		// A timeout uses the queue's backoff, because the server may fail that attempt by itself.
+		if *err = validateOutcome(&j.Job, *err); j.settleError(*err) == RunFailed {
+			j.retryPlan = j.planRetry(*err)
+		}
+	}()
+	j.invoke(result, err, func() ([]byte, error) {
+		if len(j.handler.middleware) > 0 {
+			return j.handler.runInMiddleware(&j.Job, serverStore{j})
+		}
+		return j.handler.run(j.ctx, &j.Job, serverStore{j})
+	})
+}
+
+// invoke calls run, converting a panic into an error. The result and error are stored through
 // pointers so that they are set even if the handler calls runtime.Goexit. inspectStack relies on
 // this method's name.
-func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
+func (j *Job) invoke(result *[]byte, err *error, run func() ([]byte, error)) {
 	returned := false
 	defer func() {
 		if p := recover(); p != nil {
@@ -18,38 +37,27 @@ func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 		} else if !returned {
 			*err = errors.New(joinTruncated("the handler called runtime.Goexit or panic(nil)",
 				string(debug.Stack())))
-		} else if *err != nil && job.runner != nil {
-			*err = validateOutcome(job, *err)
 		}
-		if fatalErr := job.fatalError(); fatalErr != nil {
+		if fatalErr := j.fatalError(); fatalErr != nil {
 			*result, *err = nil, fatalErr
 		}
-		// A timeout uses the queue's backoff, because the server may fail that attempt by itself.
-		if *err != nil && job.runner != nil && job.settleError(*err) == RunFailed {
-			job.retryPlan = job.planRetry(*err)
-		}
 	}()
-	if h := r.handlers.forJob(job); len(h.middleware) > 0 && job.runner != nil {
-		*result, *err = h.runInMiddleware(job)
-	} else {
-		*result, *err = h.run(job.ctx, job)
-	}
-	if *err != nil {
-		*err = job.originalError(ensureUnwrappable(*err)) // middleware can have steps too
+	if *result, *err = run(); *err != nil {
+		*err = j.originalError(ensureUnwrappable(*err)) // middleware can have steps too
 	}
 	returned = true
 }
 
 // runInMiddleware runs the handler inside its middleware chain. If the handler panics, the
 // middleware sees an ordinary error.
-func (h *handler) runInMiddleware(job *Job) (result []byte, err error) {
+func (h *handler) runInMiddleware(job *Job, host jobHost) (result []byte, err error) {
 	run := func(ctx context.Context) (err error) {
 		defer func() {
 			if p := recover(); p != nil {
 				err = panicError(p)
 			}
 		}()
-		result, err = h.run(job.insideHandler(ctx), job)
+		result, err = h.run(job.insideHandler(ctx), job, host)
 		if err == nil && job.settleError(nil) == RunTimeout {
 			return abortErrors[AbortTimeout]
 		}

@@ -35,17 +35,13 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 		// Serialize concurrent calls so that the cached value matches the one on the server.
 		j.checkpointMu.Lock()
 		defer j.checkpointMu.Unlock()
-		resp, err := j.execute(tx,
-			&operation{action: actionCheckpoint, text: checkpointStep, value: text},
-			"SELECT jobq._step($1, $2, $3, $4::text::jsonb, true), NULL",
-			checkpointStep, string(text))
+		isCancelled, err := j.store.saveCheckpoint(tx, text)
 		if err != nil {
 			return err
 		}
 		j.checkpoint.Store(&text)
 		j.usedNames().checkpoints.Add(1)
-		j.onSaved(tx, checkpointStep)
-		if resp.status == statusCancel {
+		if isCancelled {
 			return j.interruptIfAborted(ctx, abortErrors[AbortCancelled])
 		}
 		return nil
@@ -56,7 +52,7 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 // earlier one, without querying the database. If there is none, it returns the zero value and
 // false. It returns an error if the stored JSON does not fit T.
 func Checkpoint[T any](job *Job) (value T, found bool, err error) {
-	text, found := job.storedStep(checkpointStep)
+	text, found := job.store.findStep(checkpointStep)
 	if saved := job.checkpoint.Load(); saved != nil {
 		text, found = asStored(*saved), true
 	}

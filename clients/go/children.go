@@ -1,11 +1,9 @@
 package jobq
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"sync/atomic"
 )
@@ -99,7 +97,12 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 	step = childrenPrefix + name
 	children, err := job.childOutcomes(ctx, step, child.name,
 		func() error { return job.useName(job.usedNames(), name) },
-		func() ([]Child, error) { return child.runChildren(ctx, job, step, payloads, options) })
+		func() ([]Child, error) {
+			if _, spawned := job.store.findStep(step); spawned {
+				return job.store.awaitChildren(step, child.queue)
+			}
+			return job.store.runChildren(ctx, step, child.childJobs(payloads, options))
+		})
 	if children == nil && err != nil {
 		return nil, err
 	}
@@ -128,10 +131,9 @@ func (c Child) decodeResult(target any) error {
 
 // ChildHandle is a child job that [Start] has enqueued. R is the type of its result.
 type ChildHandle[R any] struct {
-	job        *Job
-	step, name string
-	wait       func() ([]Child, error)
-	finished   atomic.Pointer[finishedChild] // nil until Result has seen the child finish
+	job               *Job
+	step, name, queue string
+	finished          atomic.Pointer[finishedChild] // nil until Result has seen the child finish
 }
 
 type finishedChild struct {
@@ -147,30 +149,17 @@ type finishedChild struct {
 // fails. If the child cannot be enqueued, Start returns an error, which fails the attempt.
 func Start[R, T any](ctx context.Context, job *Job, step string, child Definition[T], payload T,
 	options ...ChildOption) (*ChildHandle[R], error) {
-	handle := &ChildHandle[R]{job: job, name: child.name}
-	handle.wait = func() ([]Child, error) {
-		return job.awaitChildren(handle.step, []byte("[]"), child.queue)
-	}
+	handle := &ChildHandle[R]{job: job, name: child.name, queue: child.queue}
 	err := job.namedStep(ctx, step, func(ctx context.Context, name string) error {
 		handle.step = childrenPrefix + name
-		if _, spawned := job.storedStep(handle.step); spawned {
+		if _, spawned := job.store.findStep(handle.step); spawned {
 			return nil
 		}
 		tx := job.tx.Load()
 		if err := job.goOn(tx); err != nil {
 			return err
 		}
-		if job.runner == nil {
-			children, err := child.performChildren(ctx, job, []T{payload})
-			handle.wait = func() ([]Child, error) { return slices.Clone(children), nil }
-			return err
-		}
-		return child.serializeChildren(ctx, []T{payload}, options, func(jobs []byte) error {
-			_, err := job.spawn(tx,
-				operation{action: actionSpawn, text: handle.step, value: jobs, queue: child.queue},
-				`SELECT `+spawnSQL+`, NULL FROM `+spawnArgumentsSQL)
-			return err
-		})
+		return job.store.startChildren(ctx, tx, handle.step, child.childJobs([]T{payload}, options))
 	})
 	if err != nil {
 		return nil, err
@@ -191,7 +180,8 @@ func (h *ChildHandle[R]) Result(ctx context.Context) (result R, err error) {
 			return result, err
 		}
 		children, err := h.job.childOutcomes(ctx, h.step, h.name,
-			func() error { return nil }, h.wait)
+			func() error { return nil },
+			func() ([]Child, error) { return h.job.store.awaitChildren(h.step, h.queue) })
 		if children == nil {
 			return result, err
 		}
@@ -215,10 +205,10 @@ func (j *Job) childOutcomes(ctx context.Context, step, childName string, onBegin
 		if err = onBegin(); err != nil {
 			return false, err
 		}
-		if stored, ok := j.storedStep(failurePrefix + step); ok {
+		if stored, ok := j.store.findStep(failurePrefix + step); ok {
 			_ = json.Unmarshal(stored, &saved)
 		}
-		children, err = j.findChildren(step, saved)
+		children, err = j.store.findChildren(step, saved)
 		return children != nil, err
 	}
 	send := func() (err error) {
@@ -282,27 +272,14 @@ func withFailures(children []Child, failed []failedChild) []Child {
 	return children
 }
 
-// runChildren spawns the child jobs, unless an earlier run already did, and returns their outcomes.
-// It returns ErrSuspended if they have not all finished.
-func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
-	options []ChildOption) (children []Child, err error) {
-	if job.runner == nil {
-		return d.performChildren(ctx, job, payloads)
+func (d Definition[T]) childJobs(payloads []T, options []ChildOption) childJobs {
+	return childJobs{
+		name: d.name, queue: d.queue, count: len(payloads),
+		payload: func(i int) (json.RawMessage, error) { return encodePayload(payloads[i]) },
+		serialize: func(ctx context.Context, send func([]byte) error) error {
+			return d.serializeChildren(ctx, payloads, options, send)
+		},
 	}
-	if _, spawned := job.storedStep(step); spawned {
-		return job.awaitChildren(step, []byte("[]"), d.queue)
-	}
-	if len(payloads) == 0 {
-		return nil, nil
-	}
-	var suspended error // hidden from middleware, which would mistake it for a failed enqueue
-	err = d.serializeChildren(ctx, payloads, options, func(jobs []byte) (err error) {
-		if children, err = job.awaitChildren(step, jobs, d.queue); isRefusal(err) {
-			suspended, err = err, nil
-		}
-		return err
-	})
-	return children, cmp.Or(err, suspended)
 }
 
 // serializeChildren builds the "jobs" argument for jobq.spawn and passes it to send, which runs

@@ -1,7 +1,7 @@
 package jobq
 
 // This file implements bulk handlers. Each job in a chunk runs its middleware and decodes its
-// payload in its own goroutine, and then blocks in chunkMember.join. Once every job has joined or
+// payload in its own goroutine, and then blocks in joinChunk. Once every job has joined or
 // returned early, the bulk handler is called, and each goroutine resumes with its job's outcome.
 
 import (
@@ -58,18 +58,19 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 			}
 		}
 	}
-	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
-		member := job.member
-		if member == nil { // the test helpers run each job as a chunk of one
-			member = &chunkMember{job: job, payload: &payload}
-			m.call(ctx, []*chunkMember{member})
-		} else {
-			member.join(&payload)
-		}
-		if err, failed := member.outcome.(error); failed {
-			return nil, err
-		}
-		return member.outcome, nil
+	register(w, definition, func(ctx context.Context, payload T, job *Job, host jobHost) (any, error) {
+		return job.callHandler(ctx, func() (any, error) {
+			outcome, hasChunk := host.joinChunk(&payload)
+			if !hasChunk { // the test helpers run each job as a chunk of one
+				member := &chunkMember{job: job, payload: &payload}
+				m.call(ctx, []*chunkMember{member})
+				outcome = member.outcome
+			}
+			if err, failed := outcome.(error); failed {
+				return nil, err
+			}
+			return outcome, nil
+		})
 	})
 	w.runner.addBulkHandler(definition.name, m)
 }
@@ -102,18 +103,11 @@ type bulkHandler struct {
 	call  func(context.Context, []*chunkMember) // runs the handler and sets each outcome
 }
 
-// bulkHandlerFor returns the job's bulk handler, or nil.
-func (r *jobRunner) bulkHandlerFor(job *Job) *bulkHandler {
-	if len(r.bulkHandlers) == 0 {
-		return nil
-	}
-	return r.bulkHandlers[r.handlers.forJob(job)]
-}
-
 // jobChunk is a set of jobs that share one slot and one call to a bulk handler.
 type jobChunk struct {
 	*bulkHandler
-	leases       [][]*Job // jobs grouped by lease; only a group lease has more than one job
+	handler      *handler
+	leases       [][]*jobRun // jobs grouped by lease; only a group lease has more than one job
 	freeCapacity int
 	full         chan struct{}
 	arrived      sync.WaitGroup // done once every job has joined or returned early
@@ -131,29 +125,33 @@ type chunkMember struct {
 	err        error
 }
 
-func (m *chunkMember) join(payload any) {
+func (s serverStore) joinChunk(payload any) (outcome any, hasChunk bool) {
+	m := s.run.member
+	if m == nil {
+		return nil, false
+	}
 	m.arriveOnce.Do(func() {
 		m.payload = payload
 		m.chunk.arrived.Done()
 	})
 	<-m.chunk.handlerDone
+	return m.outcome, true
 }
 
 // mustRunAlone reports whether the job needs a chunk to itself, which is the case on its third
 // attempt and on its final retry. One bad payload fails a whole chunk, so without this it would
 // keep delaying the other jobs and eventually use up their attempts.
-func (j *Job) mustRunAlone() bool {
+func (j *jobRun) mustRunAlone() bool {
 	return j.Attempt == 3 || j.Attempt > 1 && j.Attempt >= j.MaxAttempts
 }
 
-func (c *jobChunk) accepts(job *Job) bool {
-	return job != nil && c.freeCapacity > 0 && !job.mustRunAlone() &&
-		job.runner.bulkHandlerFor(job) == c.bulkHandler
+func (c *jobChunk) accepts(job *jobRun) bool {
+	return job != nil && c.freeCapacity > 0 && !job.mustRunAlone() && job.handler == c.handler
 }
 
 // add adds a job to the chunk, along with as many later jobs from its group lease as fit.
-func (c *jobChunk) add(first *Job) {
-	lease := []*Job{first}
+func (c *jobChunk) add(first *jobRun) {
+	lease := []*jobRun{first}
 	c.freeCapacity--
 	for job := first.nextInGroup; c.accepts(job); job = job.nextInGroup {
 		lease = append(lease, job)
@@ -167,7 +165,7 @@ func (c *jobChunk) add(first *Job) {
 // fillChunks moves waiting jobs into the queue's open chunks. The caller must hold mu.
 func (q *queueSlots) fillChunks() {
 	for c := range q.openChunks {
-		var remaining []*Job
+		var remaining []*jobRun
 		for _, job := range q.ready {
 			if c.accepts(job) {
 				c.add(job)
@@ -182,9 +180,9 @@ func (q *queueSlots) fillChunks() {
 // collectChunk opens a chunk with the given job and waits up to m.wait for it to fill. The wait is
 // capped at half the time remaining until the job's deadline. The caller must hold mu, which is
 // released while waiting.
-func (r *jobRunner) collectChunk(first *Job, m *bulkHandler) *jobChunk {
-	c := &jobChunk{bulkHandler: m, freeCapacity: m.size, full: make(chan struct{}),
-		handlerDone: make(chan struct{})}
+func (r *jobRunner) collectChunk(first *jobRun, m *bulkHandler) *jobChunk {
+	c := &jobChunk{bulkHandler: m, handler: first.handler, freeCapacity: m.size,
+		full: make(chan struct{}), handlerDone: make(chan struct{})}
 	if first.mustRunAlone() {
 		c.freeCapacity = 1
 	}
@@ -208,9 +206,9 @@ func (r *jobRunner) collectChunk(first *Job, m *bulkHandler) *jobChunk {
 
 // runChunk collects a chunk, runs it and queues the outcomes. The caller must hold mu, which is
 // released while the handler runs.
-func (r *jobRunner) runChunk(first *Job, m *bulkHandler) {
+func (r *jobRunner) runChunk(first *jobRun, m *bulkHandler) {
 	c, q := r.collectChunk(first, m), first.slots
-	var members []*chunkMember
+	var jobs []*jobRun
 	start := time.Now()
 	for _, lease := range c.leases {
 		if r.state.stopping || q.pendingCoolDowns > 0 || q.limit == 0 {
@@ -219,12 +217,12 @@ func (r *jobRunner) runChunk(first *Job, m *bulkHandler) {
 		r.leases.abortIfExpired(lease[0], start)
 		for i := 0; i < len(lease) && lease[i].abortReason == ""; i++ {
 			lease[i].started, lease[i].running = true, true
-			lease[i].member = &chunkMember{job: lease[i], chunk: c}
-			members = append(members, lease[i].member)
+			lease[i].member = &chunkMember{job: &lease[i].Job, chunk: c}
+			jobs = append(jobs, lease[i])
 		}
 	}
 	r.mu.Unlock()
-	c.run(r, members)
+	c.run(r.baseCtx, jobs)
 	r.mu.Lock()
 	q.recordRunTime(time.Since(start))
 	for _, lease := range c.leases {
@@ -238,25 +236,25 @@ func (r *jobRunner) runChunk(first *Job, m *bulkHandler) {
 			q.ready = append(q.ready, job)
 		}
 	}
-	for _, member := range members {
+	for _, job := range jobs {
 		// Mark every member finished, even those requeued because an earlier job in their group
 		// failed.
-		member.job.running = false
-		member.job.end(RunReleased)
-		member.job.cancel()
+		job.running = false
+		job.end(RunReleased)
+		job.cancel()
 	}
 }
 
 // run runs the chunk's jobs, and blocks until every member has a result or an error.
-func (c *jobChunk) run(r *jobRunner, members []*chunkMember) {
+func (c *jobChunk) run(base context.Context, jobs []*jobRun) {
 	var finished sync.WaitGroup
-	finished.Add(len(members))
-	c.arrived.Add(len(members))
-	for _, member := range members {
+	finished.Add(len(jobs))
+	c.arrived.Add(len(jobs))
+	for _, job := range jobs {
 		go func() {
 			defer finished.Done()
-			defer member.arriveOnce.Do(c.arrived.Done)
-			r.callHandler(member.job, &member.result, &member.err)
+			defer job.member.arriveOnce.Do(c.arrived.Done)
+			job.runHandler(&job.member.result, &job.member.err)
 		}()
 	}
 	c.arrived.Wait()
@@ -274,7 +272,7 @@ func (c *jobChunk) run(r *jobRunner, members []*chunkMember) {
 	}
 	if len(joined) > 0 {
 		// Use a separate goroutine so that runtime.Goexit in the handler cannot kill the slot.
-		go c.callHandler(r.baseCtx, joined)
+		go c.callHandler(base, joined)
 	} else {
 		close(c.handlerDone)
 	}

@@ -27,7 +27,7 @@ func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, e
 
 // claim dequeues jobs, blocking for up to wait if none are ready. Jobs that share a group lease are
 // adjacent in the result. If the claim fails but may have committed, it is added to lostClaims.
-func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err error) {
+func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*jobRun, err error) {
 	// Keep this statement short: behind a pooler, it is parsed and planned on every call.
 	err = c.conn.query(wait,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8, $9)",
@@ -60,26 +60,26 @@ func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err e
 // The response may have been delayed by the network or because this process was frozen. Leases and
 // timeouts therefore count from when the claim was sent, plus the time that the server spent before
 // it claimed the jobs.
-func (c *claimer) parseClaim(r *claimRequest, response []byte) []*Job {
+func (c *claimer) parseClaim(r *claimRequest, response []byte) []*jobRun {
 	elapsed, rest, _ := bytes.Cut(response[len("["):len(response)-len("]]")], []byte(",\n["))
 	now, sent := time.Now(), c.conn.sentAt
 	claimedAt := sent.Add(min(time.Duration(parseInt(elapsed))*time.Millisecond, now.Sub(sent)))
 	lines := bytes.Split(rest, []byte("],\n["))
-	jobs := make([]*Job, len(lines))
-	var slab []Job // jobs are allocated in blocks to reduce allocations
-	previous := &Job{}
+	jobs := make([]*jobRun, len(lines))
+	var slab []jobRun // jobs are allocated in blocks to reduce allocations
+	previous := &jobRun{}
 	for i, line := range lines {
 		if len(slab) == 0 {
-			slab = make([]Job, min(len(lines)-i, 64))
+			slab = make([]jobRun, min(len(lines)-i, 64))
 		}
 		job := &slab[0]
 		if job.parse(line, previous) {
 			job.deadline = claimedAt.Add(job.timeout)
 		}
-		if job.runner, job.slots = c.runner, previous.slots; job.Queue != previous.Queue {
+		if job.slots = previous.slots; job.Queue != previous.Queue {
 			job.slots = r.findQueue(job.Queue)
 		}
-		job.mu = c.mu
+		job.attach(c.runner, c.mu, c.log)
 		job.ctx, job.cancel = withOptionalDeadline(c.runner.baseCtx, job.deadline)
 		job.claimedAt, job.confirmedAt, job.leaseExpiresAt =
 			now, now, claimedAt.Add(job.leaseDuration)
@@ -98,7 +98,7 @@ const (
 
 // parse fills in the job from its line of a claim response, and reports whether it has a timeout.
 // It shares strings with the previous job where possible.
-func (j *Job) parse(line []byte, previous *Job) (hasTimeout bool) {
+func (j *jobRun) parse(line []byte, previous *jobRun) (hasTimeout bool) {
 	v := fieldScanner{line}
 	j.ID, j.Token = v.nextInt(), v.nextInt()
 	// Values are cloned because the connection reuses its buffer.

@@ -20,12 +20,9 @@ var errZeroTimeout = errors.New("jobq: a timeout of 0 is ambiguous: pass jobq.Fo
 	"indefinitely, or jobq.NoWait to time out at once")
 
 // formatTimeout returns a wait's timeout as an interval, or "" if it has none.
-func formatTimeout(timeout time.Duration) (string, error) {
-	switch timeout {
-	case 0:
-		return "", errZeroTimeout
-	case Forever:
-		return "", nil
+func formatTimeout(timeout time.Duration) string {
+	if timeout == Forever {
+		return ""
 	}
-	return formatInterval(max(timeout, 0)), nil
+	return formatInterval(max(timeout, 0))
 }

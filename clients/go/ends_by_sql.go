@@ -13,7 +13,7 @@ func EndsBySQL() WorkerOption { return func(s *workerConfig) { s.endsBySQL, s.pr
 // suspended directly in SQL. jobAt returns the job for a key in responses. When in doubt, the lease
 // is still reported as lost.
 func (l *leaseTracker) markFinishedBySQL(
-	c *connection, responses map[int]operationResponse, jobAt func(int) *Job,
+	c *connection, responses map[int]operationResponse, jobAt func(int) *jobRun,
 ) {
 	for i, resp := range responses {
 		if l.endsBySQL && resp.status == statusLost && l.wasFinishedBySQL(c, jobAt(i)) {
@@ -25,7 +25,7 @@ func (l *leaseTracker) markFinishedBySQL(
 // wasFinishedBySQL reports whether the job's token became invalid because the job was completed or
 // suspended in SQL. The server doesn't report the cause, so we infer it from the job's state and
 // attempt count: a crash or timeout counts as an attempt, but a suspension does not.
-func (l *leaseTracker) wasFinishedBySQL(c *connection, job *Job) bool {
+func (l *leaseTracker) wasFinishedBySQL(c *connection, job *jobRun) bool {
 	if c.pg == nil {
 		return false
 	}

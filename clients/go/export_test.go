@@ -29,7 +29,7 @@ func GenericPlans(w *Worker) (plans int64, err error) {
 	defer w.results.conn.close()
 	var batch []*operation
 	for len(batch) < 8 {
-		batch = append(batch, &operation{action: actionUpdate, job: &Job{ID: 1, Token: 1}})
+		batch = append(batch, &operation{action: actionUpdate, job: &jobRun{Job: Job{ID: 1, Token: 1}}})
 		if _, err = w.results.execute(batch, time.Duration(len(batch))*time.Second); err != nil {
 			return 0, err
 		}

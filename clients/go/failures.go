@@ -116,7 +116,7 @@ func (l *lifecycle) isOwnError(step *stepScope, err error) bool {
 // run again in this run.
 func (l *lifecycle) isStepFailure(ctx context.Context, err error) (isFailure, mayRepeat bool) {
 	requested, _ := asOutcome(err)
-	if requested.action == actionRelease || errors.Is(err, ErrLost) || anyLeaf(err, isRefusal) {
+	if requested.kind == RunSnoozed || errors.Is(err, ErrLost) || anyLeaf(err, isRefusal) {
 		return false, false
 	}
 	l.mu.Lock()

@@ -171,7 +171,7 @@ func (f *finalFailures) save(job *Job, tx *jobTransaction) (hasFailures bool, er
 func (f finalFailure) save(job *Job, tx *jobTransaction) (err error) {
 	if f.unsaved != nil {
 		value, _ := json.Marshal(f.unsaved)
-		err = job.saveStep(tx, failurePrefix+f.name, value)
+		err = job.store.saveStep(tx, failurePrefix+f.name, value)
 	}
 	if err == nil {
 		savedFlag(f.err).Store(true)

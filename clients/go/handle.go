@@ -27,27 +27,27 @@ import (
 func Handle[T any](w *Worker, definition Definition[T],
 	fn func(ctx context.Context, payload T, job *Job) (any, error)) {
 	panicIfNil(definition.name, "handler", fn)
-	register(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
+	register(w, definition, func(ctx context.Context, payload T, job *Job, _ jobHost) (any, error) {
 		return job.callHandler(ctx, func() (any, error) { return fn(ctx, payload, job) })
 	})
 }
 
 // register adds a handler to the worker. fn must call the application through job.callHandler.
 func register[T any](w *Worker, definition Definition[T],
-	fn func(ctx context.Context, payload T, job *Job) (any, error)) {
+	fn func(ctx context.Context, payload T, job *Job, host jobHost) (any, error)) {
 	if !w.slots.hasQueue(definition.queue) {
 		w.config.log.Warn(fmt.Sprintf(
 			"job %q has a handler, but this worker does not process its queue: add %q to the "+
 				"worker's queues",
 			definition.name, definition.queue))
 	}
-	run := func(ctx context.Context, job *Job) ([]byte, error) {
+	run := func(ctx context.Context, job *Job, host jobHost) ([]byte, error) {
 		var payload T
 		if err := decodeValue("payload", job.payload, &payload); err != nil {
 			return nil, fmt.Errorf("cannot decode the payload into the handler's payload type: "+
 				"%w. Change the type or the code that enqueues the job so that they match", err)
 		}
-		value, err := fn(ctx, payload, job)
+		value, err := fn(ctx, payload, job, host)
 		if err != nil {
 			return nil, err
 		}

@@ -76,14 +76,14 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
 	panicIfNil(definition.name, "handler", fn)
 	pool := w.pools.register(source, definition.queue)
-	runOnce := func(ctx context.Context, payload T, job *Job) (value any, err error) {
+	runOnce := func(ctx context.Context, payload T, job *Job, host jobHost) (value any, err error) {
 		var outcome, committed RunOutcome
 		outer, checkpointBefore := job.tx.Load(), job.checkpoint.Load()
 		defer func() {
 			if committed == "" {
 				job.checkpoint.Store(checkpointBefore)
 			}
-			job.leaveTransaction(committed, outer)
+			host.leaveTransaction(committed, outer)
 		}()
 		began, begin := false, begin
 		if outer != nil { // under RunAllIn, use the test's transaction
@@ -93,14 +93,13 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 				}
 			}
 		}
-		job.hasTx = true
 		pool.track(job, false)
 		defer pool.untrack(job)
 		err = begin(ctx, func(tx Tx, db DB) (err error) {
 			began = true
 			pool.track(job, true)
 			shared := &jobTransaction{db: db, isHandlers: true}
-			if err := job.enterTransaction(shared); err != nil {
+			if err := host.enterTransaction(shared); err != nil {
 				return err
 			}
 			defer shared.close() // in case of a panic
@@ -110,7 +109,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			value, err = job.callHandler(ctx,
 				func() (any, error) { return fn(ctx, payload, job, tx) })
 			shared.close()
-			outcome, err = job.finishTransaction(ctx, db, value, err)
+			outcome, err = host.finishTransaction(ctx, db, value, err)
 			return err
 		})
 		if err == nil {
@@ -118,41 +117,26 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 		}
 		// If the pool is closed, stop the worker, but only if the handler is tied to that pool. A
 		// custom begin function might use a different pool for the next job.
-		if !began && job.runner != nil && pool.source != nil && isClosedPool(err) {
-			return nil, w.pools.handleClosed(job, err)
+		if !began && pool.source != nil && isClosedPool(err) {
+			return nil, host.onClosedPool(w.pools, err)
 		}
 		if committed != "" && committed != RunCompleted {
 			return nil, ErrSuspended
 		}
 		return value, err
 	}
-	register(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
-		if job.hasPredecessor {
-			// Wait until the completion of the previous job in the group has reached the server.
-			if _, err := job.execute(nil, &operation{action: actionFlush}, ""); err != nil {
-				return nil, err
-			}
-		}
-		if !job.deadline.IsZero() && job.slots != nil {
-			defer job.runner.startPoolTimer(job).Stop()
-		}
-		for attempt := 1; ; attempt++ {
-			value, err := runOnce(ctx, payload, job)
-			switch sqlState(err) {
-			case "40001", "40P01", "55P03": // serialization failure, deadlock or lock timeout
-				if attempt < 4 && ctx.Err() == nil {
-					continue
+	register(w, definition, func(ctx context.Context, payload T, job *Job, host jobHost) (any, error) {
+		return host.runTransaction(pool, func() (any, error) {
+			for attempt := 1; ; attempt++ {
+				value, err := runOnce(ctx, payload, job, host)
+				switch sqlState(err) {
+				case "40001", "40P01", "55P03": // serialization failure, deadlock or lock timeout
+					if attempt < 4 && ctx.Err() == nil {
+						continue
+					}
 				}
+				return value, err
 			}
-			if err == nil && job.runner != nil {
-				return nil, nil // the transaction has stored the result
-			}
-			stoppedWorker := pool.source != nil && isClosedPool(err)
-			if job.slots != nil && !job.startedInTx && !stoppedWorker &&
-				job.runner.releaseWithoutTransaction(job, err) {
-				waitFor(job.runner.state.stopRequested, slotRest, nil)
-			}
-			return value, err
-		}
+		})
 	})
 }

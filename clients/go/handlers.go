@@ -12,9 +12,27 @@ const catchAll = "*" // the name of a handler for all other jobs in its queue
 // handler runs the jobs of one definition.
 type handler struct {
 	// run returns the job's result as JSON, or nil if there is none.
-	run        func(ctx context.Context, job *Job) ([]byte, error)
+	run        func(ctx context.Context, job *Job, host jobHost) ([]byte, error)
 	middleware []JobMiddleware // the worker's middleware, then the definition's
 	backoff    BackoffFunc     // nil to use the queue's backoff
+}
+
+// jobHost is what bulk and transactional handlers need from whoever calls them. Each jobStore
+// implements it. The caller must not hold mu.
+type jobHost interface {
+	// joinChunk waits for the bulk handler's result or error, unless the job runs without a chunk.
+	joinChunk(payload any) (outcome any, hasChunk bool)
+
+	// runTransaction calls tries, which makes the remaining calls once per try. It returns the
+	// result that has yet to be stored.
+	runTransaction(pool *txPool, tries func() (any, error)) (any, error)
+	// onClosedPool returns the handler's error if its pool is closed.
+	onClosedPool(pools *poolMonitor, err error) error
+	enterTransaction(tx *jobTransaction) error
+	// finishTransaction takes the handler's result and error. It prepares db for the commit and
+	// returns the outcome, or returns an error if db must be rolled back.
+	finishTransaction(ctx context.Context, db DB, value any, err error) (RunOutcome, error)
+	leaveTransaction(committed RunOutcome, outer *jobTransaction)
 }
 
 // handlerRegistry selects a job's handler. See "How a handler is chosen" in

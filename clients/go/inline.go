@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -20,9 +21,7 @@ const nextDueSQL = `SELECT coalesce(jobq._next_start(ARRAY(SELECT jsonb_array_el
 // [HandleSQL] handlers receive this transaction. A [HandleIn] handler must nest its own transaction
 // inside it, as GORM does with a savepoint.
 func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error {
-	// Use a throwaway worker with the same handlers, so that the jobs leave no state behind in w.
-	in := &inlineRunner{ctx: ctx, db: tx, runner: NewWorker("", nil, Log(w.config.logBuffer.log)).runner}
-	in.runner.handlers = w.runner.handlers
+	in := &inlineRunner{ctx: ctx, db: tx, handlers: w.runner.handlers, log: w.config.logBuffer.log}
 	names, _ := w.slots.list()
 	queues, _ := json.Marshal(names)
 	if in.queryValue("SAVEPOINT jobq_job"); in.err != nil {
@@ -56,7 +55,9 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 type inlineRunner struct {
 	ctx        context.Context
 	db         DB
-	runner     *jobRunner
+	handlers   handlerRegistry
+	log        Logger
+	mu         sync.Mutex
 	err        error
 	handlerErr error // the first error returned by a handler
 }
@@ -79,9 +80,9 @@ func (in *inlineRunner) queryValue(query string, args ...any) string {
 // runReady runs all ready jobs, and reports whether any handler ran. Jobs with no handler are
 // delayed until stopAt.
 func (in *inlineRunner) runReady(queues, stopAt string) (ran bool) {
-	var unhandled []*Job // held until the loop ends, so that we don't claim them again
+	var unhandled []*jobRun // held until the loop ends, so that we don't claim them again
 	for job := in.claim(queues); job != nil; job = in.claim(queues) {
-		if in.runner.handlers.forJob(job) == nil {
+		if job.handler = in.handlers.forJob(&job.Job); job.handler == nil {
 			unhandled = append(unhandled, job)
 		} else {
 			in.run(job)
@@ -96,7 +97,7 @@ func (in *inlineRunner) runReady(queues, stopAt string) (ran bool) {
 	return ran
 }
 
-func (in *inlineRunner) claim(queues string) *Job {
+func (in *inlineRunner) claim(queues string) *jobRun {
 	text := in.queryValue(`SELECT jobq._dequeue_any(
 		ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)), 1, '1 hour', 'RunAll',
 		NULL, NULL, NULL, NULL, NULL, NULL, NULL)`, queues)
@@ -104,23 +105,24 @@ func (in *inlineRunner) claim(queues string) *Job {
 	if !found {
 		return nil
 	}
-	job := &Job{runner: in.runner, lifecycle: lifecycle{mu: in.runner.mu}}
+	job := &jobRun{}
+	job.attach(inlineWriter{}, &in.mu, in.log)
 	job.ctx, job.cancel = context.WithCancel(in.ctx)
 	job.tx.Store(&jobTransaction{db: in.db})
-	job.parse([]byte(line), &Job{})
+	job.parse([]byte(line), &jobRun{})
 	return job
 }
 
 // run runs a job inside a savepoint. The savepoint stands in for a transactional handler's
 // transaction, and keeps a failed query from aborting the test's transaction.
-func (in *inlineRunner) run(job *Job) {
+func (in *inlineRunner) run(job *jobRun) {
 	defer job.cancel()
 	if in.queryValue("SAVEPOINT jobq_job"); in.err != nil {
 		return
 	}
 	var result []byte
 	var err error
-	in.runner.callHandler(job, &result, &err)
+	job.runHandler(&result, &err)
 	job.tx.Load().close()
 	job.mu.Lock()
 	finished := job.isOver()
@@ -144,7 +146,7 @@ func (in *inlineRunner) run(job *Job) {
 	requested, isExplicit := asOutcome(err)
 	switch {
 	case finished || err == nil:
-	case requested.action == actionRelease:
+	case requested.kind == RunSnoozed:
 		if o := requested.coolDownOperation(job); o != nil {
 			in.queryValue("SELECT jobq.cool_down($1, least($2::text::interval, '1 day'), $3)::text",
 				o.queue, o.delay, o.text)
@@ -163,7 +165,7 @@ func (in *inlineRunner) run(job *Job) {
 
 // complete completes a job. If the job must die because its result cannot be stored, it returns
 // Discard instead.
-func (in *inlineRunner) complete(job *Job, result []byte) (err error) {
+func (in *inlineRunner) complete(job *jobRun, result []byte) (err error) {
 	if in.queryValue("SAVEPOINT jobq_complete"); in.err != nil {
 		return nil
 	}
@@ -175,4 +177,22 @@ func (in *inlineRunner) complete(job *Job, result []byte) (err error) {
 	}
 	in.queryValue("RELEASE jobq_complete")
 	return err
+}
+
+// inlineWriter is the jobWriter for RunAllIn, where every write belongs in a transaction, and no
+// leases are tracked.
+type inlineWriter struct{}
+
+func (inlineWriter) send(*jobRun, *operation)  {}
+func (inlineWriter) onLeaseLost(*jobRun)       {}
+func (inlineWriter) onUpdateBuffered(*jobRun)  {}
+func (inlineWriter) sendUpdates(*jobRun, bool) {}
+func (inlineWriter) onTransaction(*jobRun)     {}
+
+func (inlineWriter) awaitResponse(context.Context, *operation) (operationResponse, error) {
+	return operationResponse{}, errRunEnded
+}
+
+func (inlineWriter) awaitTransaction(_ *jobRun, _ *txPool, tries func() (any, error)) (any, error) {
+	return tries()
 }

@@ -32,54 +32,23 @@ type Job struct {
 	// When the job was enqueued, by the server's clock. Retries do not change it.
 	EnqueuedAt time.Time
 
-	payload, headers, steps []byte // raw JSON, or nil if absent
+	payload, headers []byte // raw JSON, or nil if absent
 
-	names         atomic.Pointer[usedNames] // nil until the first step or wait
-	retryPlan     retryPlan                 // set once the handler has failed
-	signals       []Signals                 // simulated signals; only set by Perform
-	performWorker *Worker                   // provides handlers for child jobs under Perform
+	lifecycle
+	store  jobStore
+	logger Logger
+	tx     atomic.Pointer[jobTransaction] // the handler's or test's transaction, or nil
+	names  atomic.Pointer[usedNames]      // nil until the first step or wait
 
 	checkpoint   atomic.Pointer[[]byte] // latest checkpoint saved in this run, or nil
 	checkpointMu sync.Mutex             // serializes SaveCheckpoint calls
 
-	warnedAboutReport atomic.Bool  // see encodeReport
 	refusals          atomic.Int64 // see guard
-	resultIsOptional  bool         // the job completes even if its result is dropped
+	warnedAboutReport atomic.Bool  // see encodeReport
 
-	tx atomic.Pointer[jobTransaction] // the handler's or test's transaction, or nil
-
-	lifecycle
-
-	// The remaining fields are protected by the lifecycle's mutex.
-	runner         *jobRunner  // nil in Perform
-	slots          *queueSlots // nil in Perform and RunAllIn
-	stuck          bool        // the handler is still running long after being aborted
-	started        bool        // the handler was called
-	draining       bool        // no more jobs may start under this lease
-	hasPredecessor bool        // an earlier job shares this group lease
-	hasTx          bool        // the handler has begun a transaction
-	lockedByTx     bool        // that transaction has locked the job, so updates would block
-	finishingInTx  bool        // it is finishing the job, so progress writes would block
-
-	countsTowardLimit bool // the job is included in the MaxJobs count
-	crashUsesAttempt  bool // a crash would count as a failed attempt
-	isChild           bool // a parent job will read the result
-	isBatchMember     bool // a batch's callback may read the result
-	hasFinishedWaits  bool // an earlier run has finished a wait
-	startedInTx       bool // a transactional handler got its transaction, and was called
-	missedByHeartbeat bool // a heartbeat found the lease gone while the job was leaving it
-
-	claimedAt      time.Time
-	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
-	leaseDuration  time.Duration
-	leaseExpiresAt time.Time     // when the lease expires, by the local clock
-	timeout        time.Duration // time from the claim to the deadline
-	previous, next *Job          // links in leaseTracker's circular list
-	nextInGroup    *Job          // the next job in the same group lease
-	blockedJobID   int64         // ID of a job in the same group that must wait for this handler
-	outcomeOp      operation     // records the job's outcome
-	updates        *updateBuffer // nil until the first buffered update
-	member         *chunkMember  // nil unless the job is running in a chunk
+	isChild          bool // a parent job will read the result
+	isBatchMember    bool // a batch's callback may read the result
+	resultIsOptional bool // the job completes even if its result is dropped
 }
 
 // Reason reports why the handler's context was cancelled, or "" if it is still live.
@@ -131,14 +100,6 @@ func (j *Job) Header(name string, value any) bool {
 // Headers returns all headers as a raw JSON object.
 func (j *Job) Headers() json.RawMessage { return coalesce(j.headers, []byte("{}")) }
 
-// storedStep returns the step's saved result, if an earlier run completed the step.
-func (j *Job) storedStep(step string) (result json.RawMessage, ok bool) {
-	names := j.usedNames()
-	names.parseOnce.Do(func() { _ = json.Unmarshal(j.steps, &names.storedSteps) })
-	result, ok = names.storedSteps[step]
-	return result, ok
-}
-
 // Payload returns the raw JSON payload, as formatted by the server.
 func (j *Job) Payload() json.RawMessage { return j.payload }
 
@@ -153,11 +114,4 @@ func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) 
 func (j *Job) log(level func(string, ...any), message string, extra ...any) {
 	fields := []any{"job_id", j.ID, "job_name", j.Name, "queue", j.Queue, "attempt", j.Attempt}
 	level(j.String()+" "+message, append(fields, extra...)...)
-}
-
-func (j *Job) logger() Logger {
-	if j.runner == nil {
-		return j.performWorker.config.log
-	}
-	return j.runner.log
 }

@@ -1,7 +1,9 @@
 package jobq
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
@@ -45,3 +47,40 @@ func (t *jobTransaction) QueryRow(ctx context.Context, query string, args ...any
 type scanFunc func(targets ...any) error
 
 func (f scanFunc) Scan(targets ...any) error { return f(targets...) }
+
+// enterTransaction directs the job's steps and waits to tx. It fails if the job was aborted while
+// it waited for a pool connection. The caller must hold mu.
+func (j *Job) enterTransaction(tx *jobTransaction) error {
+	if err := j.errIfStopped(); err != nil {
+		return err
+	}
+	j.tx.Store(tx)
+	j.names.Store(nil) // any steps and waits from a previous try were rolled back
+	j.begin()
+	return nil
+}
+
+// transactionOutcome takes the handler's error, or nil. It returns the outcome to commit, or an
+// error if the transaction must be rolled back. The caller must hold mu.
+func (j *Job) transactionOutcome(err error) (RunOutcome, error) {
+	switch stopped := j.errIfOver(); {
+	case j.state == runSuspending && err == nil:
+		return "", errors.New("a transactional handler ignored ErrSuspended: return that error instead")
+	case j.state == runSuspending && isRunEnded(err):
+		return j.outcome, nil // commit the handler's writes so far
+	case err != nil || stopped != nil:
+		return "", cmp.Or(err, stopped)
+	}
+	return RunCompleted, nil
+}
+
+// leaveTransaction records the outcome that the handler's transaction has committed, or with "",
+// its rollback. Later statements go to outer, which is nil except under RunAllIn. The caller must
+// hold mu.
+func (j *Job) leaveTransaction(committed RunOutcome, outer *jobTransaction) {
+	if j.tx.Store(outer); committed != "" {
+		j.commit(committed)
+	} else {
+		j.rollBack()
+	}
+}

@@ -16,7 +16,9 @@ type leaseTracker struct {
 	mu     *sync.Mutex
 	wakeup *claimWakeup
 
-	head            Job       // sentinel for the circular list of claimed jobs
+	releaseRest func(first *jobRun) // see jobRunner.releaseRest
+
+	head            jobRun    // sentinel for the circular list of claimed jobs
 	nextHeartbeatAt time.Time // zero if no heartbeat is scheduled
 	deadlineTimer   *time.Timer
 	nextDeadline    time.Time // the earliest lease expiry or job deadline, or zero
@@ -31,14 +33,14 @@ func newLeaseTracker(s *workerConfig, mu *sync.Mutex, wakeup *claimWakeup) *leas
 }
 
 // add starts tracking a claimed job. The caller must hold mu.
-func (l *leaseTracker) add(job *Job) {
+func (l *leaseTracker) add(job *jobRun) {
 	job.previous, job.next = l.head.previous, &l.head
 	job.previous.next, job.next.previous = job, job
 	l.scheduleChecks(job)
 }
 
 // remove stops tracking a job. The caller must hold mu.
-func (l *leaseTracker) remove(job *Job) {
+func (l *leaseTracker) remove(job *jobRun) {
 	if job.next != nil {
 		job.previous.next, job.next.previous = job.next, job.previous
 		job.previous, job.next = nil, nil
@@ -50,8 +52,8 @@ func (l *leaseTracker) remove(job *Job) {
 
 // all iterates over the claimed jobs. The caller must hold mu, and must not remove jobs while
 // iterating.
-func (l *leaseTracker) all() iter.Seq[*Job] {
-	return func(yield func(*Job) bool) {
+func (l *leaseTracker) all() iter.Seq[*jobRun] {
+	return func(yield func(*jobRun) bool) {
 		for job := l.head.next; job != &l.head; job = job.next {
 			if !yield(job) {
 				return
@@ -103,7 +105,7 @@ func (l *leaseTracker) recordConnect() {
 }
 
 // recordLoss counts and logs a lost lease. The caller must hold mu.
-func (l *leaseTracker) recordLoss(job *Job) {
+func (l *leaseTracker) recordLoss(job *jobRun) {
 	l.lostLeases++
 	job.log(l.log.Warn, "lost its lease, so its result is discarded. Was the process frozen, or "+
 		"the database unreachable?")
@@ -111,7 +113,7 @@ func (l *leaseTracker) recordLoss(job *Job) {
 
 // scheduleChecks schedules the job's next heartbeat, and sets the timer for its deadline or lease
 // expiry. The caller must hold mu.
-func (l *leaseTracker) scheduleChecks(job *Job) {
+func (l *leaseTracker) scheduleChecks(job *jobRun) {
 	due := job.leaseExpiresAt.Add(job.leaseDuration/3 - job.leaseDuration)
 	// Measure the heartbeat interval from when the server responded. Otherwise, slow heartbeats
 	// could run back to back and leave no time for claims.
@@ -136,25 +138,18 @@ func (l *leaseTracker) scheduleChecks(job *Job) {
 
 // abortIfExpired keeps a job from starting after its lease has expired. We can't rely on
 // deadlineTimer, which may not have fired yet if the process was frozen. The caller must hold mu.
-func (l *leaseTracker) abortIfExpired(job *Job, now time.Time) {
+func (l *leaseTracker) abortIfExpired(job *jobRun, now time.Time) {
 	if job.abortReason == "" && (!now.Before(job.leaseExpiresAt) || job.isOverdue(now)) {
 		job.log(l.log.Warn, "was not started because its lease or timeout expired")
 		job.abort(AbortStop)
 	}
 }
 
-// canContinueGroup reports whether the job may still start after its predecessor in a group lease.
-// All jobs in the lease share one deadline, so a late start would cut this job's timeout short.
-func (j *Job) canContinueGroup() bool {
-	return j.deadline.IsZero() ||
-		time.Since(j.claimedAt) <= min(j.deadline.Sub(j.claimedAt)/10, time.Second)
-}
-
 // deferBehindTimedOut keeps newly claimed jobs from overlapping with a handler that has timed out
 // but is still running, until that handler is considered stuck. If jobs includes a retry of the
 // timed-out job, we release it with a delay. We also hold back one job from the same group, which
 // is enough to stall a FIFO group but lets a parallel group continue. The caller must hold mu.
-func (l *leaseTracker) deferBehindTimedOut(jobs []*Job, now time.Time) {
+func (l *leaseTracker) deferBehindTimedOut(jobs []*jobRun, now time.Time) {
 	for timedOut := range l.all() {
 		if timedOut.deadline.IsZero() || !timedOut.running {
 			continue
@@ -202,12 +197,8 @@ func (l *leaseTracker) checkDeadlines() {
 	}
 }
 
-// holdsLease reports whether the job needs its lease, to run or to record its outcome. The caller
-// must hold mu.
-func (j *Job) holdsLease() bool { return !j.isOver() || j.outcomeOp.job != nil }
-
 // onLeaseLost ends a run whose lease the server has reported as lost. The caller must hold mu.
-func (l *leaseTracker) onLeaseLost(job *Job) {
+func (l *leaseTracker) onLeaseLost(job *jobRun) {
 	if job.checkTimeout(); !job.isOver() { // the server may detect a timeout before our timer fires
 		job.abort(AbortLost)
 		job.end(RunLost)
@@ -215,7 +206,7 @@ func (l *leaseTracker) onLeaseLost(job *Job) {
 	}
 	// If a COMMIT is hanging, the lease may have passed to the next job, whose timeout is running.
 	if job.finishingInTx && job.running && job.nextInGroup != nil {
-		job.runner.releaseRest(job.nextInGroup)
+		l.releaseRest(job.nextInGroup)
 		job.nextInGroup = nil
 	}
 }
@@ -223,7 +214,7 @@ func (l *leaseTracker) onLeaseLost(job *Job) {
 // heartbeat renews all leases, and aborts the jobs that the server reports as lost or cancelled.
 func (l *leaseTracker) heartbeat(conn *connection) {
 	l.mu.Lock()
-	jobs := []*Job{}
+	jobs := []*jobRun{}
 	for job := range l.all() {
 		if job.holdsLease() {
 			jobs = append(jobs, job)
@@ -246,7 +237,7 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 			responses[int(decodeInt(row[0]))-1] = operationResponse{status: string(row[1])}
 		})
 	if err == nil {
-		l.markFinishedBySQL(conn, responses, func(i int) *Job { return jobs[i] })
+		l.markFinishedBySQL(conn, responses, func(i int) *jobRun { return jobs[i] })
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -286,7 +277,7 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 
 // abandonRunning returns the jobs whose handlers are still running when the worker exits. Their
 // outcomes will be ignored.
-func (l *leaseTracker) abandonRunning() (jobs []*Job) {
+func (l *leaseTracker) abandonRunning() (jobs []*jobRun) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for job := range l.all() {

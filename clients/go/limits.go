@@ -32,14 +32,14 @@ type workerLimits struct {
 }
 
 // countJob counts a claimed job toward MaxJobs. The caller must hold mu.
-func (l *workerLimits) countJob(job *Job) {
+func (l *workerLimits) countJob(job *jobRun) {
 	job.countsTowardLimit = true
 	l.claimedJobs++
 }
 
 // discountJob undoes countJob for a job that was released. Otherwise, a worker could keep reaching
 // its limit without running a single job. The caller must hold mu.
-func (l *workerLimits) discountJob(job *Job) {
+func (l *workerLimits) discountJob(job *jobRun) {
 	if job.countsTowardLimit {
 		job.countsTowardLimit = false
 		l.claimedJobs--

@@ -86,7 +86,7 @@ func (b *logBuffer) reportDropped() {
 
 // slotLog returns the logger for how a job's run ended. If the job has started, the caller is its
 // own goroutine, which must call writeHeldLog before it releases mu. The caller must hold mu.
-func (r *jobRunner) slotLog(job *Job) Logger {
+func (r *jobRunner) slotLog(job *jobRun) Logger {
 	if !job.started {
 		return r.log
 	}

@@ -47,7 +47,7 @@ func (a action) isOutcome() bool {
 
 // operation is a pending database write for one job.
 type operation struct {
-	job    *Job
+	job    *jobRun
 	action action
 	// Depending on the action, text is an error, reason, step or wait name, cost or group key.
 	text        string
@@ -73,7 +73,7 @@ type operationResponse struct {
 	err    error
 }
 
-// The statuses that the worker acts on.
+// The other statuses that the worker acts on.
 const (
 	statusLost           = "lost"
 	statusOutOfOrder     = "out_of_order"
@@ -82,9 +82,6 @@ const (
 	statusBlocked        = "blocked"
 	statusDrain          = "drain"
 	statusCancel         = "cancel"
-	statusCancelled      = "cancelled"
-	statusSuspended      = "suspended"
-	statusTimeout        = "timeout"
 
 	statusFinishedBySQL = "ended by SQL" // set by markFinishedBySQL, never by the server
 )
@@ -272,7 +269,7 @@ func resultsColumn(ops []*operation) queryParam {
 
 // coolDownOperation returns the cool-down to send before releasing the job, or nil if there is
 // none.
-func (o requestedOutcome) coolDownOperation(job *Job) *operation {
+func (o requestedOutcome) coolDownOperation(job *jobRun) *operation {
 	switch o.coolDown {
 	case scopeQueue:
 		return &operation{job: job, action: actionCoolDown, queue: job.Queue, delay: o.delay}

@@ -14,7 +14,7 @@ type outcomeError interface {
 }
 
 type requestedOutcome struct {
-	action   action
+	kind     RunOutcome    // RunFailed or RunSnoozed
 	delay    string        // formatted as a SQL interval
 	retryIn  time.Duration // the delay passed to RetryIn
 	noRetry  bool
@@ -54,7 +54,7 @@ func (e *SnoozeError) Error() string {
 
 func (e *SnoozeError) outcome() requestedOutcome {
 	return requestedOutcome{
-		action: actionRelease, delay: formatInterval(e.Delay), coolDown: e.coolDown,
+		kind: RunSnoozed, delay: formatInterval(e.Delay), coolDown: e.coolDown,
 	}
 }
 
@@ -99,7 +99,7 @@ func (e *RetryInError) Error() string {
 func (e *RetryInError) Unwrap() error { return e.Err }
 
 func (e *RetryInError) outcome() requestedOutcome {
-	return requestedOutcome{action: actionFail, delay: formatInterval(e.Delay), retryIn: e.Delay}
+	return requestedOutcome{kind: RunFailed, delay: formatInterval(e.Delay), retryIn: e.Delay}
 }
 
 // Discard returns an error that a handler can return to mark the job dead, skipping any remaining
@@ -117,7 +117,7 @@ type DiscardError struct {
 func (e *DiscardError) Error() string { return e.Reason }
 
 func (e *DiscardError) outcome() requestedOutcome {
-	return requestedOutcome{action: actionFail, noRetry: true}
+	return requestedOutcome{kind: RunFailed, noRetry: true}
 }
 
 // ErrSuspended means that the job must wait for a signal or child jobs. When [Job.Suspend], [Run],
@@ -154,14 +154,14 @@ var (
 )
 
 // asOutcome extracts the outcome requested by a handler's error, and reports whether there was one.
-// An ordinary error yields actionFail.
+// An ordinary error yields RunFailed.
 func asOutcome(err error) (requestedOutcome, bool) {
 	if err == nil { // fast path: errors.As allocates
 		return requestedOutcome{}, false
 	}
 	var found outcomeError
 	if !errors.As(err, &found) {
-		return requestedOutcome{action: actionFail}, false
+		return requestedOutcome{kind: RunFailed}, false
 	}
 	return found.outcome(), true
 }

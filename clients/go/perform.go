@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 )
@@ -60,42 +59,44 @@ func LastCheckpoint[T any](target *T) PerformOption {
 func Perform[T any](
 	ctx context.Context, w *Worker, definition Definition[T], payload T, options ...PerformOption,
 ) (json.RawMessage, error) {
-	result, err := performRaw(ctx, w, definition, payload, options...)
+	value, err := encodePayload(payload)
+	if err != nil {
+		return nil, err
+	}
+	var p performConfig
+	for _, o := range options {
+		o.applyPerform(&p)
+	}
+	result, err := performRaw(ctx, w, definition.queue, definition.name, value, p)
 	if err != nil {
 		return result, err
 	}
 	return splitResult(0, result)
 }
 
-// performRaw is like Perform, but returns the result that a worker would store.
-func performRaw[T any](
-	ctx context.Context, w *Worker, definition Definition[T], payload T, options ...PerformOption,
-) ([]byte, error) {
-	value, err := encodePayload(payload)
-	if err != nil {
-		return nil, err
-	}
-	if !w.runner.handlers.has(definition.queue, definition.name) {
-		return nil, noHandlerError(definition.name)
-	}
-	var p performConfig
-	for _, o := range options {
-		o.applyPerform(&p)
+// performRaw is like Perform, but takes JSON, and returns the result that a worker would store.
+func performRaw(
+	ctx context.Context, w *Worker, queue, name string, payload []byte, p performConfig,
+) (result []byte, err error) {
+	if !w.runner.handlers.has(queue, name) {
+		return nil, noHandlerError(name)
 	}
 	job := &Job{
-		Queue: definition.queue, Name: definition.name, Attempt: 1, MaxAttempts: 1,
+		Queue: queue, Name: name, Attempt: 1, MaxAttempts: 1,
 		Priority: defaultPriority, EnqueuedAt: time.Now(),
-		payload: asStored(value), signals: p.signals, isChild: p.isChild, performWorker: w,
+		payload: asStored(payload), isChild: p.isChild, logger: w.config.log,
 		lifecycle: lifecycle{mu: &sync.Mutex{}, ctx: ctx, attemptLimit: 1},
 	}
+	store := &testStore{job: job, worker: w, signals: p.signals}
+	job.store = store
 	job.attemptsUsed.Store(1)
 	for _, prepare := range p.beforeHooks {
 		if err := prepare(job); err != nil {
 			return nil, err
 		}
 	}
-	var result []byte
-	w.runner.callHandler(job, &result, &err)
+	h := w.runner.handlers.forJob(job)
+	job.invoke(&result, &err, func() ([]byte, error) { return h.run(ctx, job, store) })
 	job.mu.Lock()
 	if job.end(job.settle(err)); err == nil && job.outcome == RunSuspended {
 		result, err = nil, ErrSuspended
@@ -111,51 +112,4 @@ func performRaw[T any](
 
 func noHandlerError(name string) error {
 	return errors.New("jobq: the worker has no handler for jobs named " + name)
-}
-
-// takeSignal implements SuspendAny under Perform. It consumes the first unread signal that matches
-// one of the names. If there is none, it simulates a timeout if the wait is already due or any name
-// maps to nil, and otherwise a suspension.
-func (j *Job) takeSignal(names []string, isDue bool) (operationResponse, error) {
-	status, read := statusSuspended, j.usedNames().waits
-	if isDue {
-		status = statusTimeout
-	}
-	for i, signals := range j.signals {
-		for _, name := range names {
-			payload, known := signals[name]
-			if key := fmt.Sprint(i, "\x00", name); payload != nil && !read[key] {
-				read[key] = true
-				text, err := encodeValue("", map[string]any{"name": name, "payload": payload})
-				return operationResponse{value: asStored(text)}, err
-			}
-			if payload == nil && known {
-				status = statusTimeout
-			}
-		}
-	}
-	return operationResponse{status: status}, nil
-}
-
-// performChildren implements RunMany and Start under Perform. It runs the children sequentially,
-// without retries.
-func (d Definition[T]) performChildren(
-	ctx context.Context, parent *Job, payloads []T,
-) (children []Child, err error) {
-	if !parent.performWorker.runner.handlers.has(d.queue, d.name) {
-		return nil, noHandlerError(d.name)
-	}
-	asChild := performOption(func(p *performConfig) { p.signals, p.isChild = parent.signals, true })
-	for i, payload := range payloads {
-		child := Child{ID: int64(i), State: MemberCompleted}
-		result, err := performRaw(ctx, parent.performWorker, d, payload, asChild)
-		child.Result = asStored(coalesce(result, []byte("null")))
-		if errors.Is(err, ErrSuspended) {
-			return nil, parent.checkSuspended(statusSuspended)
-		} else if err != nil {
-			child = Child{ID: child.ID, State: MemberDead, Error: err.Error()}
-		}
-		children = append(children, child)
-	}
-	return children, nil
 }

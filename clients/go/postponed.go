@@ -72,7 +72,7 @@ type leaseKey struct {
 	group     string
 }
 
-func leaseKeyFor(job *Job) leaseKey {
+func leaseKeyFor(job *jobRun) leaseKey {
 	if job.GroupKey == "" {
 		return leaseKey{idOrToken: job.ID}
 	}
@@ -158,7 +158,7 @@ func (p *postponedOperations) retry(key leaseKey, send func([]*operation, time.D
 	}
 }
 
-func (p *postponedOperations) hasUpdates(j *Job) bool {
+func (p *postponedOperations) hasUpdates(j *jobRun) bool {
 	if lease := p.byLease[leaseKeyFor(j)]; lease != nil {
 		for _, o := range lease.ops {
 			if o.job == j && o.action == actionUpdate {

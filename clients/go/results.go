@@ -34,7 +34,7 @@ type resultWriter struct {
 	// Protected by mu.
 	workReady     *sync.Cond   // signaled when the loop has something to do
 	pending       []*operation // operations to send in the next round
-	updatesDue    []*Job       // jobs whose buffered updates are ready to flush
+	updatesDue    []*jobRun    // jobs whose buffered updates are ready to flush
 	queuedAt      time.Time    // when the oldest pending operation was added, or zero
 	roundQueuedAt time.Time    // like queuedAt, but for the round in progress
 	unsentCount   int          // operations that are pending, in flight or postponed
@@ -152,7 +152,7 @@ func (r *resultWriter) sendUnhandled(ops []*operation, lockTimeout time.Duration
 // doesn't count the exit as a crash. Each job is delayed by its lease duration to keep the next run
 // from overlapping with the old handler. If the statement fails, for example because a handler's
 // transaction has locked its job, the jobs are released individually.
-func (r *resultWriter) releaseRunning(jobs []*Job, lockTimeout string) {
+func (r *resultWriter) releaseRunning(jobs []*jobRun, lockTimeout string) {
 	if len(jobs) == 0 {
 		return
 	}
@@ -196,7 +196,7 @@ func (r *resultWriter) sendBatch(ops []*operation, lockTimeout time.Duration) {
 			}
 			return
 		}
-		r.leases.markFinishedBySQL(r.conn, responses, func(i int) *Job { return ops[i].job })
+		r.leases.markFinishedBySQL(r.conn, responses, func(i int) *jobRun { return ops[i].job })
 		ops = r.handleResponses(ops, responses)
 	}
 }

@@ -2,7 +2,6 @@ package jobq
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -42,7 +41,7 @@ type jobRunner struct {
 }
 
 // accept starts tracking newly claimed jobs, and queues them to run. The caller must hold mu.
-func (r *jobRunner) accept(jobs []*Job) {
+func (r *jobRunner) accept(jobs []*jobRun) {
 	if len(jobs) > 0 {
 		r.leases.deferBehindTimedOut(jobs, time.Now())
 	}
@@ -51,7 +50,7 @@ func (r *jobRunner) accept(jobs []*Job) {
 		size := len(job.payload) + len(job.headers) + len(job.steps)
 		job.slots.meanJobSize = max(size, job.slots.meanJobSize+(size-job.slots.meanJobSize)/16)
 		job.slots.crashUsesAttempt = job.crashUsesAttempt
-		if r.handlers.forJob(job) != nil {
+		if job.handler = r.handlers.forJob(&job.Job); job.handler != nil {
 			r.limits.countJob(job)
 		}
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
@@ -144,16 +143,16 @@ func (r *jobRunner) runJobs(q *queueSlots) {
 
 // runJob runs a job, and returns the next job in its group lease if that job may start. The caller
 // must hold mu, which is released while the handler runs.
-func (r *jobRunner) runJob(job *Job) *Job {
+func (r *jobRunner) runJob(job *jobRun) *jobRun {
 	if job.slots.pendingCoolDowns > 0 {
 		job.abort(AbortStop)
 	}
 	start := time.Now()
 	r.leases.abortIfExpired(job, start)
-	if job.abortReason != "" || r.handlers.forJob(job) == nil {
+	if job.abortReason != "" || job.handler == nil {
 		return r.finish(job, nil, errNotStarted)
 	}
-	if m := r.bulkHandlerFor(job); m != nil {
+	if m := r.bulkHandlers[job.handler]; m != nil {
 		r.runChunk(job, m)
 		return nil
 	}
@@ -171,7 +170,7 @@ func (r *jobRunner) runJob(job *Job) *Job {
 			go r.serveSlots(job.slots)
 		}
 	}()
-	r.callHandler(job, &result, &err)
+	job.runHandler(&result, &err)
 	returned = true
 	elapsed := time.Since(start)
 	r.mu.Lock()
@@ -181,7 +180,7 @@ func (r *jobRunner) runJob(job *Job) *Job {
 
 // finish queues a job's outcome. It returns the next job of the same group lease, if that job may
 // start. The caller must hold mu.
-func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
+func (r *jobRunner) finish(job *jobRun, result []byte, err error) *jobRun {
 	job.payload = nil // free the payload while the outcome waits to be sent
 	next, op := job.nextInGroup, &job.outcomeOp
 	outcome := job.settle(err)
@@ -193,7 +192,7 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 	} else {
 		op.job = job
 		job.end(outcome)
-		job.sendUpdates(true)
+		r.results.sendUpdates(job, true)
 		r.prepareOutcome(job, result, err)
 	}
 	job.running = false
@@ -223,7 +222,7 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 
 // prepareOutcome fills in the operation that reports how the job's run ended. The caller must hold
 // mu.
-func (r *jobRunner) prepareOutcome(job *Job, result []byte, err error) {
+func (r *jobRunner) prepareOutcome(job *jobRun, result []byte, err error) {
 	op := &job.outcomeOp
 	op.action = actionFail
 	requested, isExplicit := asOutcome(err)
@@ -273,7 +272,7 @@ func (r *jobRunner) prepareOutcome(job *Job, result []byte, err error) {
 // releaseRest releases a group lease, from the given job on. If the preceding job failed, the
 // server has already done so, and this call is harmless. We can't count on that, because a
 // transaction that reported an error may have committed. The caller must hold mu.
-func (r *jobRunner) releaseRest(first *Job) {
+func (r *jobRunner) releaseRest(first *jobRun) {
 	first.end(RunReleased)
 	first.cancel()
 	r.limits.discountJob(first)
@@ -284,46 +283,6 @@ func (r *jobRunner) releaseRest(first *Job) {
 		r.limits.discountJob(job)
 		r.leases.remove(job)
 	}
-}
-
-// startPoolTimer releases the job before it can time out while waiting for a connection from its
-// pool. The job must have a deadline.
-func (r *jobRunner) startPoolTimer(job *Job) *time.Timer {
-	return time.AfterFunc(time.Until(job.deadline)/2, func() {
-		r.releaseWithoutTransaction(job,
-			errors.New("the pool had no free connection within half of the job's timeout"))
-	})
-}
-
-// releaseWithoutTransaction releases a job that didn't get its transaction, unless its handler has
-// started or it was aborted. It reports whether the job's slot should rest.
-func (r *jobRunner) releaseWithoutTransaction(job *Job, err error) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if job.startedInTx || job.isOver() || !job.canAbort() {
-		return false
-	}
-	reason := describeError(err)
-	text := "could not begin its transaction: " + reason
-	if now := time.Now(); now.After(r.nextPoolLogAt) {
-		r.nextPoolLogAt = now.Add(poolLogInterval)
-		job.log(r.log.Warn, "was released because it "+text)
-	}
-	job.abort(AbortStop) // don't start the handler if a connection becomes free later
-	job.sendUpdates(true)
-	job.end(RunReleased)
-	r.limits.discountJob(job)
-	r.results.add(&operation{
-		job: job, action: actionRelease, text: joinTruncated(text), noTransaction: true,
-	})
-	if job.nextInGroup != nil {
-		r.releaseRest(job.nextInGroup)
-		job.nextInGroup = nil
-	}
-	if r.stopsWithoutTransaction {
-		r.state.fail(fmt.Errorf("jobq: %s could not begin its transaction: %w", job, err))
-	}
-	return job.slots.recordTransactionError(job.ID, reason)
 }
 
 // releaseWaiting releases the queue's claimed jobs that have not started. The caller must hold mu.
@@ -345,7 +304,7 @@ func (r *jobRunner) releaseAllWaiting() {
 
 // logFailure logs the first line of a failed job's error. With EndsBySQL, logging is deferred until
 // the server responds, because the job may turn out to have finished in SQL.
-func (r *jobRunner) logFailure(job *Job, fields ...any) {
+func (r *jobRunner) logFailure(job *jobRun, fields ...any) {
 	reason, _, _ := strings.Cut(job.outcomeOp.text, "\n")
 	maxAttempts := job.Attempt + int(job.attemptLimit-job.attemptsUsed.Load())
 	message := fmt.Sprintf("failed on attempt %d of %d: %s", job.Attempt, maxAttempts, reason)
@@ -357,15 +316,4 @@ func (r *jobRunner) logFailure(job *Job, fields ...any) {
 	} else {
 		job.log(r.slotLog(job).Warn, message, fields...)
 	}
-}
-
-// timeoutMessage returns the error text for an attempt that timed out. The duration is rounded,
-// because part of the timeout elapses during the claim.
-func (j *Job) timeoutMessage() string {
-	duration := fmt.Sprintf("%d ms", j.timeout.Milliseconds())
-	if rounded := j.timeout.Round(100 * time.Millisecond); rounded >= time.Second {
-		duration = fmt.Sprintf("%.6g s", rounded.Seconds())
-	}
-	return "timed out after " + duration +
-		". If the job needs longer, increase the timeout on the job or its queue"
 }

@@ -109,7 +109,7 @@ type queueSlots struct {
 	limit       int           // concurrency limit; 0 once SetQueues has removed the queue
 	prefetch    int           // maximum number of claimed jobs waiting for a slot
 	running     int           // slots in use
-	ready       []*Job        // claimed jobs waiting for a slot
+	ready       []*jobRun     // claimed jobs waiting for a slot
 	meanRunTime time.Duration // moving average of the jobs' run time
 	meanJobSize int           // estimated job size in bytes; rises immediately, decays slowly
 	claimedAt   time.Time     // when the latest jobs arrived

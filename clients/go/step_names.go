@@ -2,7 +2,6 @@ package jobq
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"runtime"
@@ -22,16 +21,12 @@ type usedNames struct {
 	steps    sync.Map // names of child calls, and of steps that are running or have succeeded
 	failures finalFailures
 
-	storedSteps map[string]json.RawMessage // step results from earlier runs
-	parseOnce   sync.Once                  // initializes storedSteps
-
 	checkpoints atomic.Int64 // how many this run has saved
 
 	// Only the job's open wait uses these fields.
 	checkpointsAt map[string]int64 // the value of checkpoints when each name last returned
 	waits         map[string]bool  // names that have already returned a result in this run
 	waitCounts    map[string]int   // how often each name has been repeated
-	finishedWaits *finishedWaits   // nil until it is needed
 }
 
 var errOuterContext = errors.New("jobq: a call inside a step used a context from outside the " +
@@ -75,7 +70,7 @@ func inspectStack() (stepDepth int, onHandlerGoroutine bool) {
 			stepDepth++
 		case strings.HasSuffix(frame.Function, ".(*lifecycle).callHandler"):
 			onHandlerGoroutine = true // even if middleware has started this goroutine
-		case strings.HasSuffix(frame.Function, ".(*jobRunner).callHandler"):
+		case strings.HasSuffix(frame.Function, ".(*Job).invoke"):
 			return stepDepth, true
 		}
 	}

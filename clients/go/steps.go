@@ -49,13 +49,13 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 	if err = failures.checkRetry(name); err != nil {
 		return result, err
 	}
-	if stored, ok := job.storedStep(name); ok {
+	if stored, ok := job.store.findStep(name); ok {
 		if err = decodeValue("result", stored, &result); err != nil {
 			err = fmt.Errorf("cannot decode the stored result of step %q: %w", name, err)
 		}
 		return result, err
 	}
-	if stored, ok := job.storedStep(failurePrefix + name); ok {
+	if stored, ok := job.store.findStep(failurePrefix + name); ok {
 		failed := &StepFailed{Step: localName}
 		_ = json.Unmarshal(stored, &failed.Message)
 		failed.original = Discard(
@@ -74,7 +74,7 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 		// errgroup.WithContext, retrying is pointless, since that would happen again.
 		isFinal := anyLeaf(err, is[*StepFailed]) ||
 			ctx.Err() == context.Canceled && failures.hasRecent()
-		if !isFailure || !isFinal && job.wouldRetry(ctx, err) {
+		if !isFailure || !isFinal && job.store.wouldRetry(ctx, err) {
 			return result, err
 		}
 		failed := &StepFailed{Step: localName, Message: failureMessage(err)}
@@ -91,7 +91,7 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 		return result, job.failUnstorable(name,
 			fmt.Errorf("%w. To save no result, return nil as an any", err))
 	}
-	return result, job.saveStep(tx, name, value)
+	return result, job.store.saveStep(tx, name, value)
 }
 
 // callStep calls a step function, converting a panic into an error.

@@ -29,7 +29,7 @@ func (r *jobRunner) checkStuck() {
 			continue
 		}
 		r.logAwaitedSteps(job)
-		isStuck, hasSlot := job.isStuck(chunks)
+		isStuck, hasSlot := job.isStuck(r.stuckAfter, chunks)
 		if !isStuck {
 			healthy++
 			continue
@@ -66,7 +66,7 @@ func (r *jobRunner) checkStuck() {
 
 // logAwaitedSteps logs a run that has been waiting for its steps for stuckAfter. The caller must
 // hold mu.
-func (r *jobRunner) logAwaitedSteps(job *Job) {
+func (r *jobRunner) logAwaitedSteps(job *jobRun) {
 	if steps := job.awaitedSteps; steps != nil && !steps.logged &&
 		time.Since(steps.since) >= r.stuckAfter {
 		steps.logged = true
@@ -78,10 +78,10 @@ func (r *jobRunner) logAwaitedSteps(job *Job) {
 // isStuck reports whether the job's handler is still running stuckAfter after being aborted. A
 // chunk is stuck only if all of its jobs are. They share one slot, so hasSlot is true only for the
 // first job checked, and the result is cached in chunks. The caller must hold mu.
-func (j *Job) isStuck(chunks map[*jobChunk]bool) (stuck, hasSlot bool) {
-	ignoresAbort := func(job *Job) bool {
+func (j *jobRun) isStuck(stuckAfter time.Duration, chunks map[*jobChunk]bool) (stuck, hasSlot bool) {
+	ignoresAbort := func(job *jobRun) bool {
 		return job.abortReason != "" && job.abortReason != AbortStop && !job.presumedLost &&
-			time.Since(job.abortedAt) >= j.runner.stuckAfter
+			time.Since(job.abortedAt) >= stuckAfter
 	}
 	if j.member == nil {
 		return ignoresAbort(j), true

@@ -1,11 +1,9 @@
 package jobq
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -34,47 +32,46 @@ func (h handlerTx) QueryRow(ctx context.Context, query string, args ...any) pgx.
 	return h.shared.QueryRow(ctx, query, args...)
 }
 
-// enterTransaction rechecks a job after it has waited for a pool connection, and directs its steps
-// and waits to tx. It fails if the job was aborted or its lease expired during the wait.
-func (j *Job) enterTransaction(tx *jobTransaction) error {
+func (s serverStore) runTransaction(pool *txPool, tries func() (any, error)) (any, error) {
+	s.run.hasTx = true
+	value, err := s.run.writer.awaitTransaction(s.run, pool, tries)
+	if err == nil {
+		return nil, nil // the transaction has stored the result
+	}
+	return value, err
+}
+
+func (s serverStore) onClosedPool(pools *poolMonitor, err error) error {
+	return pools.handleClosed(&s.run.Job, err)
+}
+
+func (s serverStore) enterTransaction(tx *jobTransaction) error {
+	j := s.run
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.slots != nil { // the test helpers do not track leases
-		j.slots.recordTransaction()
-		j.runner.leases.abortIfExpired(j, time.Now())
-	}
-	if err := j.errIfStopped(); err != nil {
+	j.writer.onTransaction(j)
+	if err := j.enterTransaction(tx); err != nil {
 		return err
 	}
-	j.tx.Store(tx)
 	j.startedInTx, j.finishingInTx = true, false
-	j.names.Store(nil) // any steps and waits from a previous try were rolled back
-	j.begin()
+	j.finishedWaits.Store(nil)
 	return nil
 }
 
-// finishTransaction takes the handler's result and error. It prepares db for the commit and returns
-// the outcome, or returns an error if db must be rolled back.
-func (j *Job) finishTransaction(
-	ctx context.Context, db DB, value any, err error,
+func (s serverStore) finishTransaction(
+	ctx context.Context, db DB, value any, handlerErr error,
 ) (RunOutcome, error) {
+	j := s.run
 	j.mu.Lock()
 	j.finishingInTx = true
-	stopped, isSuspending, outcome := j.errIfOver(), j.state == runSuspending, j.outcome
+	outcome, err := j.transactionOutcome(handlerErr)
 	j.mu.Unlock()
-	switch {
-	case isSuspending && err == nil:
-		return "", errSwallowedSuspension
-	case isSuspending && isRunEnded(err):
-		return outcome, nil // commit the handler's writes so far
-	case err != nil && j.runner != nil && txHasEnded(ctx, db):
+	if err != nil && handlerErr != nil && txHasEnded(ctx, db) {
 		return "", errTxEnded
-	case err != nil || stopped != nil:
-		return "", cmp.Or(err, stopped)
-	case j.runner == nil:
-		return RunCompleted, nil
+	} else if outcome != RunCompleted {
+		return outcome, err
 	}
-	result, err := j.encodeResult(j.runner.log, value)
+	result, err := j.encodeResult(j.logger, value)
 	if err == nil {
 		err = j.completeInTransaction(ctx, db, result)
 	}
@@ -84,18 +81,14 @@ func (j *Job) finishTransaction(
 	return RunCompleted, err
 }
 
-// leaveTransaction records the outcome that the handler's transaction has committed, or with "",
-// its rollback. Later statements go to outer, which is nil except under RunAllIn.
-func (j *Job) leaveTransaction(committed RunOutcome, outer *jobTransaction) {
+func (s serverStore) leaveTransaction(committed RunOutcome, outer *jobTransaction) {
+	j := s.run
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.tx.Store(outer); committed != "" {
-		j.commit(committed)
-		return
+	if j.leaveTransaction(committed, outer); committed == "" {
+		j.lockedByTx = false
+		j.writer.sendUpdates(j, false)
 	}
-	j.rollBack()
-	j.lockedByTx = false
-	j.sendUpdates(false)
 }
 
 // completeSQL doesn't raise an error for an oversized result, which would abort the transaction. It
@@ -105,14 +98,14 @@ const completeSQL = `SELECT fits::text, CASE WHEN fits THEN jobq.complete($1, $2
 		coalesce(value IS NULL OR jobq._result_fits($4::text, value), true) fits`
 
 // completeInTransaction completes the job in db. After an error, the caller must roll back.
-func (j *Job) completeInTransaction(ctx context.Context, db DB, result []byte) error {
+func (j *jobRun) completeInTransaction(ctx context.Context, db DB, result []byte) error {
 	err := j.writeUpdates(ctx, db, true)
 	for err == nil {
 		var refusal *dropCause
 		if refusal, err = j.tryToComplete(ctx, db, result); refusal == nil {
 			break
 		}
-		result, err = j.replaceResult(j.runner.log, result, *refusal)
+		result, err = j.replaceResult(j.logger, result, *refusal)
 	}
 	if sqlState(err) == "JQ001" {
 		return ErrLost
@@ -121,7 +114,7 @@ func (j *Job) completeInTransaction(ctx context.Context, db DB, result []byte) e
 }
 
 // tryToComplete returns a cause if the server refuses the result. The transaction stays usable.
-func (j *Job) tryToComplete(ctx context.Context, db DB, result []byte) (*dropCause, error) {
+func (j *jobRun) tryToComplete(ctx context.Context, db DB, result []byte) (*dropCause, error) {
 	hasSavepoint := false
 	if mayBeRejected(result) {
 		hasSavepoint = errors.Is(db.QueryRow(ctx, "SAVEPOINT jobq_result").Scan(), sql.ErrNoRows)
@@ -147,8 +140,6 @@ var (
 	errTxEnded         = Discard(
 		"a transactional handler must not commit or roll back its transaction. " +
 			"The job is not retried, because that could repeat its writes")
-	errSwallowedSuspension = errors.New(
-		"a transactional handler ignored ErrSuspended: return that error instead")
 )
 
 // isTxClosedError reports whether err came from using a transaction after Commit or Rollback, as

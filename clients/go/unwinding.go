@@ -68,7 +68,7 @@ func (j *Job) guard(err error) error {
 	}
 	count := j.refusals.Add(1)
 	if count == maxRefusals+1 {
-		j.log(j.logger().Error, "seems to ignore the errors from its steps or waits in an "+
+		j.log(j.logger.Error, "seems to ignore the errors from its steps or waits in an "+
 			"endless loop: return them from the handler", "err", err)
 	}
 	if count > maxRefusals {

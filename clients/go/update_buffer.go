@@ -55,7 +55,7 @@ func (b *updateBuffer) confirm(o *operation) {
 
 // addLine buffers a log line. If the buffer is full, it drops the oldest lines, as the server does.
 // The caller must hold mu.
-func (j *Job) addLine(text []byte) {
+func (j *jobRun) addLine(text []byte) {
 	buf := j.updates
 	buf.lines, buf.size = append(buf.lines, text), buf.size+len(text)
 	for len(buf.lines) > maxBufferedLines || buf.size > maxBufferedBytes && len(buf.lines) > 1 {
@@ -64,21 +64,29 @@ func (j *Job) addLine(text []byte) {
 		buf.dropped++
 		if !buf.dropLogged {
 			buf.dropLogged = true
-			j.log(j.runner.log.Warn,
+			j.log(j.logger.Warn,
 				"is logging faster than the server can store the lines, so the oldest lines are "+
 					"being dropped")
 		}
 	}
 }
 
+func (s serverStore) progress(value []byte) {
+	s.bufferUpdate(func() { s.run.updates.progress = value })
+}
+
+func (s serverStore) log(line []byte) { s.bufferUpdate(func() { s.run.addLine(line) }) }
+
+func (s serverStore) setCost(cost int) {
+	s.bufferUpdate(func() { s.run.updates.cost = fmt.Sprint(cost) })
+}
+
 // bufferUpdate calls change with mu held to modify the job's update buffer, and schedules a flush.
 // It does nothing if the job has finished or lost its lease.
-func (j *Job) bufferUpdate(change func()) {
-	if j.runner == nil {
-		return
-	}
-	j.runner.mu.Lock()
-	defer j.runner.mu.Unlock()
+func (s serverStore) bufferUpdate(change func()) {
+	j := s.run
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	if j.isOver() {
 		return
 	}
@@ -86,52 +94,13 @@ func (j *Job) bufferUpdate(change func()) {
 		j.updates = &updateBuffer{}
 	}
 	change()
-	j.scheduleFlush()
-}
-
-// scheduleFlush adds the job to the next periodic flush. Timers are aligned to flushInterval, so
-// that updates from all jobs are batched into one statement. The caller must hold mu.
-func (j *Job) scheduleFlush() {
-	if j.updates.flushScheduled || j.slots == nil { // RunAllIn has no results loop
-		return
-	}
-	j.updates.flushScheduled = true
-	time.AfterFunc(time.Until(time.Now().Truncate(flushInterval).Add(flushInterval)), func() {
-		j.runner.results.markUpdatesDue(j)
-	})
-}
-
-// markUpdatesDue tells the results loop to send the job's buffered updates in its next round.
-func (r *resultWriter) markUpdatesDue(j *Job) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.updatesDue = append(r.updatesDue, j)
-	r.workReady.Signal()
-}
-
-// collectUpdates queues the buffered updates that are due, skipping jobs whose earlier updates are
-// still postponed. It only runs between rounds, so during an outage, log lines stay in each job's
-// bounded buffer. The caller must hold mu.
-func (r *resultWriter) collectUpdates() {
-	due := r.updatesDue
-	r.updatesDue = nil
-	for _, j := range due {
-		if r.postponed.hasUpdates(j) {
-			r.updatesDue = append(r.updatesDue, j)
-			continue
-		}
-		j.updates.flushScheduled = false
-		j.sendUpdates(!j.finishingInTx && time.Now().After(j.updates.nextProgressAt))
-		if j.updates.progress != nil && !j.isOver() {
-			j.scheduleFlush()
-		}
-	}
+	j.writer.onUpdateBuffered(j)
 }
 
 // takeUpdates removes the cost and about maxBytes of the oldest log lines from the job's buffer,
 // and returns them as an operation. It returns nil if there is nothing to send. The caller must
 // hold mu.
-func (j *Job) takeUpdates(maxBytes int) *operation {
+func (j *jobRun) takeUpdates(maxBytes int) *operation {
 	buf, count, size := j.updates, 0, 0
 	if buf == nil {
 		return nil
@@ -158,34 +127,10 @@ func (j *Job) takeUpdates(maxBytes int) *operation {
 	return o
 }
 
-// sendUpdates queues the job's buffered updates for the results loop. Log lines and the cost stay
-// buffered while the handler's transaction has the job locked. The caller must hold mu.
-func (j *Job) sendUpdates(withProgress bool) {
-	buf := j.updates
-	if buf == nil || !j.holdsLease() || j.slots == nil {
-		return
-	}
-	send := func(o *operation) {
-		buf.unconfirmed = append(buf.unconfirmed, o)
-		j.runner.results.add(o)
-	}
-	if withProgress && buf.progress != nil {
-		send(&operation{job: j, action: actionProgress, value: buf.progress})
-		buf.progress, buf.nextProgressAt = nil, time.Now().Add(progressInterval)
-	}
-	for !j.lockedByTx {
-		o := j.takeUpdates(maxUpdateBytes)
-		if o == nil {
-			return
-		}
-		send(o)
-	}
-}
-
 // writeUpdates stores the buffered updates before a call in the handler's transaction, db. They go
 // through the results connection if possible, so that they survive a rollback. If the transaction
 // has already locked the job, they are written in the transaction instead.
-func (j *Job) writeUpdates(ctx context.Context, db DB, withProgress bool) error {
+func (j *jobRun) writeUpdates(ctx context.Context, db DB, withProgress bool) error {
 	updates, err := j.handOver(ctx, withProgress)
 	for i := 0; i < len(updates) && err == nil; i++ {
 		err = updates[i].writeIn(ctx, db)
@@ -200,15 +145,15 @@ func (j *Job) writeUpdates(ctx context.Context, db DB, withProgress bool) error 
 // An update is postponed if the transaction already holds that lock, for example after replacing
 // the job's own unique key. And behind a full pooler, the results connection may be waiting for the
 // very server connection that the transaction occupies, so we can't wait for long.
-func (j *Job) handOver(ctx context.Context, withProgress bool) (updates []operation, err error) {
-	j.runner.mu.Lock()
-	defer j.runner.mu.Unlock()
+func (j *jobRun) handOver(ctx context.Context, withProgress bool) (updates []operation, err error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
 	buf := j.updates
 	if buf == nil {
 		j.lockedByTx = true
 		return nil, nil
 	}
-	j.sendUpdates(withProgress)
+	j.writer.sendUpdates(j, withProgress)
 	j.lockedByTx = true
 	// Progress is left to the results loop for as long as possible, because other sessions would
 	// not see it until the transaction commits.
@@ -217,12 +162,12 @@ func (j *Job) handOver(ctx context.Context, withProgress bool) (updates []operat
 	}
 	if slices.ContainsFunc(buf.unconfirmed, isNeeded) {
 		barrier := &operation{action: actionHandOver}
-		j.send(barrier)
-		j.runner.mu.Unlock()
+		j.writer.send(j, barrier)
+		j.mu.Unlock()
 		limited, cancel := context.WithTimeout(ctx, maxHandOver)
-		_, _ = j.awaitResponse(limited, barrier)
+		_, _ = j.writer.awaitResponse(limited, barrier)
 		cancel()
-		j.runner.mu.Lock()
+		j.mu.Lock()
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -255,46 +200,9 @@ func (o *operation) writeIn(ctx context.Context, db DB) error {
 		o.job.ID, o.job.Token, o.linesJSON(), o.seq, o.text).Scan(new(*string), new(*string))
 }
 
-// sendUpdateBatches splits updates into statements of about maxBatchBytes, because a statement
-// needs several times its own size in memory.
-func (r *resultWriter) sendUpdateBatches(ops []*operation, wait time.Duration) {
-	first, size := 0, 0
-	for i, o := range ops {
-		for _, line := range o.lines {
-			size += len(line)
-		}
-		if size >= maxBatchBytes || i == len(ops)-1 {
-			r.sendBatch(ops[first:i+1], wait)
-			first, size = i+1, 0
-		}
-	}
-}
-
 func (o *operation) linesJSON() string {
 	if len(o.lines) == 0 {
 		return ""
 	}
 	return "[" + string(bytes.Join(o.lines, []byte(","))) + "]"
-}
-
-// recoverUpdate bisects a rejected update to isolate the bad log line or cost.
-func (r *resultWriter) recoverUpdate(o *operation, err error) {
-	r.mu.Lock()
-	o.job.updates.confirm(o) // it would fail the handler's transaction, too
-	r.mu.Unlock()
-	switch {
-	case sqlState(err) == "JQ001": // lost lease, which the heartbeat or outcome will report
-	case classifyError(err) == classRejected &&
-		(len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
-		half := max(len(o.lines)/2, 1)
-		first := &operation{job: o.job, action: actionUpdate, lines: o.lines[:half],
-			seq: o.seq - len(o.lines) + half}
-		r.sendBatch([]*operation{first}, minLockTimeout)
-		o.lines = o.lines[half:]
-		r.sendBatch([]*operation{o}, minLockTimeout)
-	case len(o.lines) > 0:
-		o.job.log(r.log.Error, "could not store some log lines: "+describeError(err))
-	default:
-		o.job.log(r.log.Error, "could not store its cost: "+describeError(err))
-	}
 }

@@ -19,7 +19,8 @@ func (w *warnings) Warn(string, ...any) { w.count++ }
 func TestJobLogBufferIsBounded(t *testing.T) {
 	log := &warnings{}
 	w := NewWorker("", nil, Log(log))
-	job := &Job{runner: w.runner, slots: &queueSlots{}, lifecycle: lifecycle{mu: &w.mu}}
+	job := &jobRun{}
+	job.attach(w.runner, &w.mu, w.config.log)
 	isDue := func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 func (j *Job) Progress(value any) error {
 	text, err := j.encodeReport("progress value", value)
 	if err == nil {
-		j.bufferUpdate(func() { j.updates.progress = text })
+		j.store.progress(text)
 	}
 	return err
 }
@@ -29,7 +29,7 @@ func (j *Job) Progress(value any) error {
 func (j *Job) Log(value any) error {
 	text, err := j.encodeReport("log line", value)
 	if err == nil {
-		j.bufferUpdate(func() { j.addLine(text) })
+		j.store.log(text)
 	}
 	return err
 }
@@ -42,7 +42,7 @@ func (j *Job) SetCost(cost int) error {
 	if cost < 0 || cost > math.MaxInt32 {
 		return fmt.Errorf("jobq: cost must be a non-negative 32-bit integer, not %d", cost)
 	}
-	j.bufferUpdate(func() { j.updates.cost = fmt.Sprint(cost) })
+	j.store.setCost(cost)
 	return nil
 }
 
@@ -64,7 +64,7 @@ func (j *Job) encodeReport(what string, value any) ([]byte, error) {
 		return nil, fmt.Errorf("jobq: the %s is not JSON-serializable: %w", what, problem)
 	}
 	if !j.warnedAboutReport.Swap(true) {
-		j.log(j.logger().Warn, "has a "+what+" that is not stored in full: "+problem.Error())
+		j.log(j.logger.Warn, "has a "+what+" that is not stored in full: "+problem.Error())
 	}
 	return escapeUnstorableJSON(text), nil
 }

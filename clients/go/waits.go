@@ -40,15 +40,15 @@ func (j *Job) Suspend(
 // returns that signal's name, or "" on timeout. The wait argument only labels the wait.
 func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeout time.Duration,
 	value any) (string, error) {
-	resp, err := j.suspend(ctx, wait, names, timeout)
-	if err != nil || resp.status == statusTimeout {
+	result, err := j.suspend(ctx, wait, names, timeout)
+	if err != nil || result.Status == statusTimeout {
 		return "", err
 	}
 	var first struct {
 		Name    string
 		Payload json.RawMessage
 	}
-	if err = json.Unmarshal(resp.value, &first); err == nil && value != nil {
+	if err = json.Unmarshal(result.Payload, &first); err == nil && value != nil {
 		err = decodeValue("payload", first.Payload, value)
 	}
 	if err != nil {
@@ -59,37 +59,32 @@ func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeo
 
 func (j *Job) suspend(
 	ctx context.Context, name string, names []string, timeout time.Duration,
-) (resp operationResponse, err error) {
+) (result waitResult, err error) {
 	if name, err = j.qualifyName(ctx, name); err != nil {
-		return resp, err
+		return result, err
 	}
 	used, wait := j.usedNames(), ""
-	find := func() (bool, error) {
+	find := func() (found bool, err error) {
 		if err := j.checkWaitName(used, name, names); err != nil {
 			return false, err
 		}
-		if wait = used.nextWaitName(name); !j.hasFinishedWaits {
-			return false, nil
-		}
-		finished, err := j.loadFinishedWaits()
-		if err != nil {
-			return false, err
-		}
-		earlier, found := finished.Waits[wait]
-		if found {
-			resp = operationResponse{status: earlier.Status, value: earlier.Payload}
+		wait = used.nextWaitName(name)
+		if result, found, err = j.store.findWait(wait); found {
 			used.recordWait(name, wait)
 		}
-		return found, nil
+		return found, err
 	}
 	err = j.checkedWait(ctx, find, func() (err error) {
-		if resp, err = j.sendSuspend(wait, names, timeout); err != nil {
+		if timeout == 0 {
+			return errZeroTimeout
+		}
+		if result, err = j.store.suspend(wait, names, timeout); err != nil {
 			return err
 		}
 		used.recordWait(name, wait)
-		return j.checkSuspended(resp.status)
+		return j.checkSuspended(result.Status)
 	})
-	return resp, err
+	return result, err
 }
 
 // checkedWait is like lifecycle.wait, but also goes on from the failures that the handler has
@@ -97,8 +92,8 @@ func (j *Job) suspend(
 func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send func() error) error {
 	wasFatal := j.fatalError() != nil
 	err := j.wait(ctx, func() (found bool, err error) {
-		if j.member != nil {
-			return false, errWaitInChunk
+		if err := j.store.checkCanWait(); err != nil {
+			return false, err
 		}
 		if found, err = find(); found && err == nil {
 			err = j.goOn(j.tx.Load())
@@ -110,9 +105,8 @@ func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send f
 		}
 		return send()
 	})
-	if err == errConcurrentWaits && !wasFatal && j.runner != nil {
-		// The error won't be stored if the other wait suspends the job.
-		j.log(j.runner.log.Error, "tried to wait concurrently: "+err.Error())
+	if err == errConcurrentWaits && !wasFatal {
+		j.store.onConcurrentWaits()
 	}
 	return j.guard(err)
 }

@@ -80,6 +80,7 @@ func buildWorker(s *workerConfig) *Worker {
 	w.claimer.lostClaims = &lostClaims{workerConfig: s, mu: mu, conn: w.claimer.conn}
 	w.claimer.conn.onConnect = w.claimer.initSession
 	w.claimer.conn.isNeeded = w.leases.renewalBecameOverdue
+	w.leases.releaseRest = w.runner.releaseRest
 	w.wakeup.onWake = w.claimer.interruptStaleWait
 	return w
 }
