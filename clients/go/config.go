@@ -52,12 +52,12 @@ func loadConfig(ctx context.Context, source configFunc) (*pgx.ConnConfig, error)
 
 // connConfig returns the configuration for one connection attempt, with the worker's defaults
 // filled in for anything that the application has not set.
-func (s *workerConfig) connConfig(ctx context.Context) (*pgx.ConnConfig, error) {
-	config, err := loadConfig(ctx, s.configSource)
+func connConfig(ctx context.Context, source configFunc, worker string) (*pgx.ConnConfig, error) {
+	config, err := loadConfig(ctx, source)
 	if err != nil {
 		return nil, err
 	}
-	params := map[string]string{"application_name": "jobq " + s.name}
+	params := map[string]string{"application_name": "jobq " + worker}
 	for name, value := range config.RuntimeParams {
 		// The URL may be shared with a pgxpool, whose pool_* parameters the server would reject.
 		if !strings.HasPrefix(name, "pool_") && (value != "" || name != "application_name") {

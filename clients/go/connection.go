@@ -19,10 +19,12 @@ import (
 // pooler it uses no session settings or prepared statements, so it works with PgBouncer in
 // transaction mode.
 type connection struct {
-	*workerConfig
-	purpose   string                                     // identifies the connection in the log
-	closed    <-chan struct{}                            // closed when the worker exits
-	onConnect func(pg *pgconn.PgConn, pooled bool) error // optional hook to set up a new session
+	source     configFunc
+	worker     string // the worker's name
+	info, warn func(message string, args ...any)
+	purpose    string                                     // identifies the connection in the log
+	closed     <-chan struct{}                            // closed when the worker exits
+	onConnect  func(pg *pgconn.PgConn, pooled bool) error // optional hook to set up a new session
 
 	// isNeeded is an optional hook. It reports whether a late statement that was sent at this time
 	// must make way for a heartbeat.
@@ -51,10 +53,6 @@ type session struct {
 	tag                string
 	behindPooler       bool // each transaction may run in a different server session
 	overridesIsolation bool // the default isolation is stricter than READ COMMITTED
-}
-
-func newConnection(s *workerConfig, purpose string, closed <-chan struct{}) *connection {
-	return &connection{workerConfig: s, purpose: purpose, closed: closed}
 }
 
 const sqlStateQueryCanceled = "57014"
@@ -258,14 +256,14 @@ func (c *connection) recordFailure(err error) error {
 func (c *connection) reportProblem(err error) {
 	problem := fmt.Sprintf("database is unavailable for %s, retrying: %v", c.purpose, err)
 	if c.setLastError(problem) {
-		c.log.Warn(problem)
+		c.warn(problem)
 	}
 }
 
 // recordSuccess resets the backoff, and logs the recovery if calls had been failing.
 func (c *connection) recordSuccess() {
 	if c.backoff > 0 && c.setLastError("") {
-		c.log.Info("database is available again for " + c.purpose)
+		c.info("database is available again for " + c.purpose)
 	}
 	c.backoff = 0
 }
@@ -334,7 +332,7 @@ func (c *connection) connect() (err error) {
 func (c *connection) open(ctx context.Context) (*session, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	config, err := c.connConfig(ctx)
+	config, err := connConfig(ctx, c.source, c.worker)
 	if err != nil {
 		return nil, err
 	}

@@ -53,34 +53,38 @@ func Dashboard[Pool *pgxpool.Pool | *sql.DB](pool Pool, options DashboardOptions
 	if pool == nil || options.Authorize == nil {
 		panic("jobq: Dashboard needs a pool and an Authorize function")
 	}
-	slots := make(chan struct{}, dashboardMaxConnections)
-	return &dashboardMount{options: options, pool: dashboardPool{pool, slots}}
+	return &dashboardMount{
+		source: pool, slots: make(chan struct{}, dashboardMaxConnections),
+		authorize: options.authorize, hidePayloads: options.HidePayloads,
+		info: func(message string, args ...any) { options.log().Info(message, args...) },
+		warn: func(message string, args ...any) { options.log().Warn(message, args...) },
+	}
 }
 
-func (m *dashboardMount) log() Logger {
-	if m.options.Logger == nil {
+func (o DashboardOptions) log() Logger {
+	if o.Logger == nil {
 		return escapingLogger{slog.Default()}
 	}
-	return escapingLogger{m.options.Logger}
+	return escapingLogger{o.Logger}
 }
 
-// authorize returns a valid user, or the zero value to deny the request.
-func (m *dashboardMount) authorize(r *http.Request) (user DashboardUser) {
+// authorize returns a valid user's name and access, or "" to deny the request.
+func (o DashboardOptions) authorize(r *http.Request) (name, access string) {
 	var err error
 	defer func() {
 		if value := recover(); value != nil {
 			err = fmt.Errorf("panic: %v", value)
 		}
 		if err != nil {
-			user = DashboardUser{}
-			m.log().Warn("dashboard request denied because authorize failed", "err", err)
+			name, access = "", ""
+			o.log().Warn("dashboard request denied because authorize failed", "err", err)
 		}
 	}()
-	user, err = m.options.Authorize(r)
+	user, err := o.Authorize(r)
 	valid := user.Name != "" && (user.Access == AccessRead || user.Access == AccessWrite)
 	if err == nil && !valid && user != (DashboardUser{}) {
 		err = errors.New("the user returned by Authorize must have a Name, and an Access of " +
 			"AccessRead or AccessWrite")
 	}
-	return user
+	return user.Name, string(user.Access)
 }

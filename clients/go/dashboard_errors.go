@@ -75,7 +75,7 @@ func (m *dashboardMount) toHTTPError(c *dashboardCall, err error) *httpError {
 	if !errors.As(err, &serverErr) || connectionErrorCode.MatchString(serverErr.SQLState()) {
 		// Connection errors can reveal host and role names, so log them instead of showing them.
 		if c.request.Context().Err() == nil {
-			m.log().Warn("dashboard cannot reach the database", "err", err)
+			m.warn("dashboard cannot reach the database", "err", err)
 		}
 		if c.auditArguments != "" {
 			return errDashboardOutcomeUnknown
@@ -86,7 +86,7 @@ func (m *dashboardMount) toHTTPError(c *dashboardCall, err error) *httpError {
 	e := &httpError{status: 500, Code: serverErr.SQLState(), Message: err.Error()}
 	if pg, ok := serverErr.(*pgconn.PgError); ok {
 		e.Message, e.Hint = pg.Message, pg.Hint
-		if !m.options.HidePayloads { // the detail may contain row data
+		if !m.hidePayloads { // the detail may contain row data
 			e.Detail = pg.Detail
 		}
 	}

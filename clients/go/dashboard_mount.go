@@ -22,8 +22,12 @@ const (
 // dashboardMount serves the files and statements that the extension provides. tools/web/README.md
 // describes the protocol.
 type dashboardMount struct {
-	options DashboardOptions
-	pool    dashboardPool
+	source any           // a *pgxpool.Pool or a *sql.DB
+	slots  chan struct{} // limits the connections in use
+	// authorize returns the user's name and "read" or "write", or "" to deny the request.
+	authorize    func(*http.Request) (user, access string)
+	hidePayloads bool
+	info, warn   func(message string, args ...any)
 
 	mu              sync.Mutex
 	idempotencyKeys []string // keys of recent write requests, oldest first
@@ -31,19 +35,19 @@ type dashboardMount struct {
 
 type dashboardRoute struct {
 	Protocol        int
-	Access          Access
+	Access          string
 	Headers         map[string]string
 	Settings, Audit string
 	MaxResponse     int
 	Statuses        map[string]int
-	Needs           map[Access]json.RawMessage
+	Needs           map[string]json.RawMessage
 }
 
 // dashboardCall holds the state of one dashboard request.
 type dashboardCall struct {
 	request        *http.Request
 	path           string // relative to the mount, without a leading slash
-	user           DashboardUser
+	user, access   string // see authorize
 	body           string
 	route          dashboardRoute
 	auditArguments string // for the audit log; set just before a write is executed
@@ -57,7 +61,7 @@ type dashboardResponse struct {
 
 func (m *dashboardMount) serve(c *dashboardCall) dashboardResponse {
 	var body []byte
-	err := m.pool.transaction(c.request.Context(), func(query dashboardQuery) (err error) {
+	err := m.transaction(c.request.Context(), func(query dashboardQuery) (err error) {
 		body, err = c.lookUpRoute(query)
 		if err == nil && c.request.Method == "POST" {
 			body, err = m.run(c, query, string(body))
@@ -70,8 +74,8 @@ func (m *dashboardMount) serve(c *dashboardCall) dashboardResponse {
 	} else if etag != "" && strings.Contains(c.request.Header.Get("If-None-Match"), etag) {
 		response.status, response.body = http.StatusNotModified, nil
 	}
-	if c.route.Access == AccessWrite {
-		m.log().Info("dashboard change", "user", c.user.Name,
+	if c.route.Access == "write" {
+		m.info("dashboard change", "user", c.user,
 			"function", strings.TrimPrefix(c.path, "api/"),
 			"status", response.status, "arguments", c.auditArguments)
 	}
@@ -103,15 +107,15 @@ func (m *dashboardMount) run(
 	c *dashboardCall, query dashboardQuery, statement string,
 ) ([]byte, error) {
 	payloads := "shown"
-	if m.options.HidePayloads {
+	if m.hidePayloads {
 		payloads = "hidden"
 	}
 	zone := cmp.Or(c.request.Header.Get("Time-Zone"), "UTC")
 	if err := query(c.route.Settings, payloads, zone).Scan(new(string)); err != nil {
 		return nil, err
 	}
-	if c.route.Access != AccessRead {
-		if c.user.Access != AccessWrite {
+	if c.route.Access != "read" {
+		if c.access != "write" {
 			return nil, &httpError{status: 403, Code: "25006",
 				Message: "You have read-only access."}
 		}
@@ -134,7 +138,8 @@ func (m *dashboardMount) run(
 	}
 	if c.route.Needs != nil {
 		return json.Marshal(map[string]any{
-			"user": c.user, "needs": c.route.Needs[c.user.Access], "who": json.RawMessage(body),
+			"user":  map[string]string{"name": c.user, "access": c.access},
+			"needs": c.route.Needs[c.access], "who": json.RawMessage(body),
 		})
 	}
 	return body, nil
@@ -147,7 +152,7 @@ func (m *dashboardMount) isDuplicate(c *dashboardCall) bool {
 	if header == "" {
 		return false
 	}
-	key := fmt.Sprintf("%q %.100s", c.user.Name, header)
+	key := fmt.Sprintf("%q %.100s", c.user, header)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if slices.Contains(m.idempotencyKeys, key) {

@@ -15,30 +15,24 @@ const (
 	dashboardTimeout = 10 * time.Second
 )
 
-// dashboardPool runs the dashboard's transactions on the application's pool.
-type dashboardPool struct {
-	source any // a *pgxpool.Pool or a *sql.DB
-	slots  chan struct{}
-}
-
 type dashboardQuery func(statement string, args ...any) pgx.Row
 
 // transaction runs work in a transaction, and commits unless it returns an error. Cancelling ctx
 // only aborts the wait for a connection, because interrupting a statement would make the driver
 // close one of the application's connections.
-func (p dashboardPool) transaction(ctx context.Context, work func(dashboardQuery) error) error {
+func (m *dashboardMount) transaction(ctx context.Context, work func(dashboardQuery) error) error {
 	acquireCtx, cancel := context.WithTimeout(ctx, dashboardTimeout)
 	defer cancel()
 	select {
-	case p.slots <- struct{}{}:
-		defer func() { <-p.slots }()
+	case m.slots <- struct{}{}:
+		defer func() { <-m.slots }()
 	case <-acquireCtx.Done():
 		return acquireCtx.Err()
 	}
-	if pool, ok := p.source.(*pgxpool.Pool); ok {
+	if pool, ok := m.source.(*pgxpool.Pool); ok {
 		return dashboardPgxTransaction(acquireCtx, pool, work)
 	}
-	return dashboardSQLTransaction(acquireCtx, p.source.(*sql.DB), work)
+	return dashboardSQLTransaction(acquireCtx, m.source.(*sql.DB), work)
 }
 
 func dashboardPgxTransaction(

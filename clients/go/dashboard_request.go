@@ -20,7 +20,7 @@ var dashboardPathPattern = regexp.MustCompile(`^(api/)?[\w.-]{0,100}$`)
 
 func (m *dashboardMount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	call := &dashboardCall{request: r, path: strings.TrimPrefix(r.URL.Path, "/")}
-	call.user = m.authorize(r)
+	call.user, call.access = m.authorize(r)
 	fullPath, _, _ := strings.Cut(r.RequestURI, "?")
 	lastSegment := fullPath[strings.LastIndex(fullPath, "/")+1:]
 	var response dashboardResponse
@@ -44,7 +44,7 @@ func (c *dashboardCall) readRequest(w http.ResponseWriter) *httpError {
 	r := c.request
 	isAPI := strings.HasPrefix(c.path, "api/")
 	switch {
-	case c.user.Name == "":
+	case c.user == "":
 		return errDashboardDenied
 	case isAPI && r.Method != "POST", !isAPI && r.Method != "GET" && r.Method != "HEAD":
 		return requestError(405, "This method is not allowed here.", "")

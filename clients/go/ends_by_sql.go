@@ -53,7 +53,7 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *jobRun) bool {
 	l.mu.Unlock()
 	switch state {
 	case "":
-		return leaseWasValid && c.hasQueue(job.Queue) // a forced drop_queue deletes running jobs
+		return leaseWasValid && hasQueue(c, job.Queue) // a forced drop_queue deletes running jobs
 	case StateReady, StateDelayed:
 		return leaseWasValid && attempt < job.Attempt
 	case StateActive, StateCompleted:
@@ -62,7 +62,7 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *jobRun) bool {
 	return false
 }
 
-func (c *connection) hasQueue(name string) (found bool) {
+func hasQueue(c *connection, name string) (found bool) {
 	err := c.query(0, "SELECT FROM jobq.queues WHERE queue = $1",
 		[]queryParam{textParam(name)},
 		func([][]byte) { found = true })

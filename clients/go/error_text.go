@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -97,4 +99,22 @@ func panicError(p any) error {
 	err, _ := p.(error)
 	parts := prependSummary(summaryLine(message, rootCauses(err)), message)
 	return errors.New(joinTruncated(append(parts, string(debug.Stack()))...))
+}
+
+// escapeRunes writes invalid UTF-8 and the matching characters as in a Go string literal.
+func escapeRunes(text string, matches func(rune) bool) string {
+	if utf8.ValidString(text) && !strings.ContainsFunc(text, matches) {
+		return text
+	}
+	var escaped strings.Builder
+	for text != "" {
+		c, size := utf8.DecodeRuneInString(text)
+		if matches(c) || c == utf8.RuneError && size == 1 {
+			escaped.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
+		} else {
+			escaped.WriteString(text[:size])
+		}
+		text = text[size:]
+	}
+	return escaped.String()
 }

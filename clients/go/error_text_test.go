@@ -27,7 +27,7 @@ func TestErrorSummaryIncludesRootCause(t *testing.T) {
 		{&opaqueError{&opaqueError{refused}}, "sync failed; caused by refused"},
 		{&opaqueError{}, "sync failed"},
 		{errors.Join(errors.New(sentence), refused), sentence + "; caused by refused"},
-		{RetryIn(0, &opaqueError{refused}), "sync failed; caused by refused"},
+		{fmt.Errorf("%w", &opaqueError{refused}), "sync failed; caused by refused"},
 		{cycle, "sync failed"},
 		{panicError("boom"), "panic: boom"},
 		{fmt.Errorf("traced: %w", panicError("boom")), "traced: panic: boom"},

@@ -93,8 +93,7 @@ func (j *Job) Header(name string, value any) bool {
 	if decoder.Decode(value) != nil {
 		return false
 	}
-	reencoded, _ := json.Marshal(value)
-	return findRounded(text, reencoded, isInteger) == nil
+	return checkIntegers(name, text, value) == nil
 }
 
 // Headers returns all headers as a raw JSON object.

@@ -170,10 +170,16 @@ func asOutcome(err error) (requestedOutcome, bool) {
 // the result, as in "return Snooze(d), nil", is moved to the error so that it doesn't complete the
 // job by accident.
 func outcomeResultToError[T any](result T, err error) (T, error) {
-	if returned, ok := any(result).(error); ok && err == nil &&
-		errors.As(returned, new(outcomeError)) {
+	if returned, ok := any(result).(error); ok && err == nil && isOutcome(returned) {
 		var zero T
 		return zero, returned
 	}
 	return result, err
+}
+
+func isOutcome(err error) bool { return errors.As(err, new(outcomeError)) }
+
+// decodeValue decodes an application's value. Its UnmarshalJSON method may choose an outcome.
+func decodeValue(root string, text []byte, target any) error {
+	return decodeJSON(root, text, target, isOutcome)
 }

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -107,22 +106,4 @@ func escapeUnstorableJSON(text []byte) []byte {
 			}
 			return escape
 		})
-}
-
-// escapeRunes writes invalid UTF-8 and the matching characters as in a Go string literal.
-func escapeRunes(text string, matches func(rune) bool) string {
-	if utf8.ValidString(text) && !strings.ContainsFunc(text, matches) {
-		return text
-	}
-	var escaped strings.Builder
-	for text != "" {
-		c, size := utf8.DecodeRuneInString(text)
-		if matches(c) || c == utf8.RuneError && size == 1 {
-			escaped.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
-		} else {
-			escaped.WriteString(text[:size])
-		}
-		text = text[size:]
-	}
-	return escaped.String()
 }

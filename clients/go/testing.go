@@ -56,7 +56,7 @@ func (f errorCapturingLogger) Warn(message string, args ...any) {
 // jobs are still running after 60 seconds.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	names, _ := w.slots.list()
-	config, err := w.config.connConfig(ctx)
+	config, err := connConfig(ctx, w.config.configSource, w.config.name)
 	if err != nil {
 		return err
 	}

@@ -94,9 +94,9 @@ func summarizeExec(value any) (summary any, ok bool) {
 	return nil, false
 }
 
-// decodeValue is like json.Unmarshal, but fails if a large integer is rounded, as it is in a field
-// of type any.
-func decodeValue(root string, text []byte, target any) error {
+// decodeJSON is like json.Unmarshal, but fails if a large integer is rounded, as it is in a field
+// of type any. Errors that match keep are returned with their contents.
+func decodeJSON(root string, text []byte, target any, keep func(error) bool) error {
 	if raw, ok := target.(*json.RawMessage); ok && raw != nil {
 		*raw = bytes.Clone(text)
 		return nil
@@ -114,13 +114,19 @@ func decodeValue(root string, text []byte, target any) error {
 		return err
 	}
 	if err := json.Unmarshal(text, target); err != nil {
-		return withoutContents(err)
+		return withoutContents(err, keep)
 	}
 	if hasLongNumber(text) {
-		reencoded, _ := json.Marshal(target)
-		if problem := findRounded(text, reencoded, isInteger); problem != nil {
-			return problem.under(root)
-		}
+		return checkIntegers(root, text, target)
+	}
+	return nil
+}
+
+// checkIntegers returns an error if decoding text into target has rounded an integer.
+func checkIntegers(root string, text []byte, target any) error {
+	reencoded, _ := json.Marshal(target)
+	if problem := findRounded(text, reencoded, isInteger); problem != nil {
+		return problem.under(root)
 	}
 	return nil
 }
@@ -129,12 +135,12 @@ var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 
 // withoutContents removes the input from a decoding error. encoding/json includes numbers, and
 // parsers such as that of time.Time quote their input.
-func withoutContents(err error) error {
+func withoutContents(err error, keep func(error) bool) error {
 	var mismatch *json.UnmarshalTypeError
 	if errors.As(err, &mismatch) {
 		mismatch.Value, _, _ = strings.Cut(mismatch.Value, " ")
 	}
-	if _, isOutcome := asOutcome(err); isOutcome || !quotedText.MatchString(err.Error()) {
+	if keep(err) || !quotedText.MatchString(err.Error()) {
 		return err
 	}
 	return errors.New(quotedText.ReplaceAllString(err.Error(), `"..."`))

@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+func keepNone(error) bool { return false }
+
 func TestPayloadThatCannotRoundTripIsRejected(t *testing.T) {
 	type hidden struct{ to string }
 	for why, payload := range map[string]any{
@@ -27,11 +29,11 @@ func TestPayloadThatCannotRoundTripIsRejected(t *testing.T) {
 	}
 	text := []byte(`{"ID": 9007199254740993, "Other": 9007199254740995}`)
 	var typed struct{ ID int64 }
-	if err := decodeValue("payload", text, &typed); err != nil || typed.ID != 9007199254740993 {
-		t.Errorf("decodeValue() = %v, %v, want ID 9007199254740993", typed, err)
+	if err := decodeJSON("payload", text, &typed, keepNone); err != nil || typed.ID != 9007199254740993 {
+		t.Errorf("decodeJSON() = %v, %v, want ID 9007199254740993", typed, err)
 	}
-	if err := decodeValue("payload", text, new(struct{ ID any })); err == nil {
-		t.Error("decodeValue() rounded a large integer instead of failing")
+	if err := decodeJSON("payload", text, new(struct{ ID any }), keepNone); err == nil {
+		t.Error("decodeJSON() rounded a large integer instead of failing")
 	}
 }
 
@@ -39,11 +41,11 @@ func TestErrorsOmitTheValue(t *testing.T) {
 	_, rounded := encodePayload(map[string]any{"card": int64(4242424242424242433)})
 	for _, err := range []error{
 		rounded,
-		decodeValue("payload", []byte(`{"Pin": 4242}`), new(struct{ Pin int8 })),
-		decodeValue("payload", []byte(`{"At": "4242 secret"}`), new(struct{ At time.Time })),
-		decodeValue("payload", []byte(`{"N": "x4242"}`), new(struct {
+		decodeJSON("payload", []byte(`{"Pin": 4242}`), new(struct{ Pin int8 }), keepNone),
+		decodeJSON("payload", []byte(`{"At": "4242 secret"}`), new(struct{ At time.Time }), keepNone),
+		decodeJSON("payload", []byte(`{"N": "x4242"}`), new(struct {
 			N int `json:",string"`
-		})),
+		}), keepNone),
 	} {
 		if err == nil || strings.Contains(errorText(err), "4242") {
 			t.Errorf("error = %v, want one without the value", err)

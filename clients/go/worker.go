@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -57,10 +56,16 @@ func buildWorker(s *workerConfig) *Worker {
 	w.slots = &slotManager{mu: mu, prefetch: s.prefetch}
 	w.leases = newLeaseTracker(s, mu, w.wakeup)
 	w.pools = &poolMonitor{workerConfig: s, mu: mu, state: w.state, slots: w.slots}
+	newConnection := func(purpose string) *connection {
+		return &connection{
+			source: s.configSource, worker: s.name, info: s.log.Info, warn: s.log.Warn,
+			purpose: purpose, closed: closed,
+		}
+	}
 	work := sync.NewCond(mu)
 	w.results = &resultWriter{
 		workerConfig: s, mu: mu, wakeup: w.wakeup, slots: w.slots, leases: w.leases,
-		conn:      newConnection(s, "saving results", closed),
+		conn:      newConnection("saving results"),
 		postponed: newPostponedOperations(work, closed),
 		workReady: work,
 	}
@@ -75,7 +80,7 @@ func buildWorker(s *workerConfig) *Worker {
 	w.claimer = &claimer{
 		workerConfig: s, mu: mu, state: w.state, wakeup: w.wakeup, slots: w.slots,
 		leases: w.leases, limits: limits, results: w.results, runner: w.runner,
-		conn: newConnection(s, "fetching jobs", closed),
+		conn: newConnection("fetching jobs"),
 	}
 	w.claimer.lostClaims = &lostClaims{workerConfig: s, mu: mu, conn: w.claimer.conn}
 	w.claimer.conn.onConnect = w.claimer.initSession
@@ -143,20 +148,6 @@ func runInBackground(fn func()) <-chan struct{} {
 	done := make(chan struct{})
 	go func() { defer close(done); fn() }()
 	return done
-}
-
-// waitFor waits to receive from done. It returns false if the timeout expires or interrupt fires
-// first. interrupt may be nil.
-func waitFor(done <-chan struct{}, timeout time.Duration, interrupt <-chan struct{}) bool {
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
-	select {
-	case <-done:
-		return true
-	case <-timer.C:
-	case <-interrupt:
-	}
-	return false
 }
 
 // Database tells a worker where to connect. It is one of:

@@ -1,0 +1,17 @@
+package jobq
+
+import "time"
+
+// waitFor waits to receive from done. It returns false if the timeout expires or interrupt fires
+// first. interrupt may be nil.
+func waitFor(done <-chan struct{}, timeout time.Duration, interrupt <-chan struct{}) bool {
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+	select {
+	case <-done:
+		return true
+	case <-timer.C:
+	case <-interrupt:
+	}
+	return false
+}
