@@ -1,6 +1,10 @@
 package jobq
 
-import "context"
+import (
+	"context"
+
+	"jobq/internal/errtext"
+)
 
 // Adopt allows jobs to run in a restored or cloned database. No jobs run in such a database until
 // it is adopted. Call Adopt once, as part of a deliberate restore.
@@ -10,5 +14,5 @@ import "context"
 //
 // It fails with SQLSTATE 42501 unless your role is a superuser or owns the database.
 func Adopt(ctx context.Context, db DB) error {
-	return withHint(db.QueryRow(ctx, "SELECT jobq.adopt()::text").Scan(new(*string)))
+	return errtext.WithHint(db.QueryRow(ctx, "SELECT jobq.adopt()::text").Scan(new(*string)))
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the longest delay for jobq.fail
@@ -55,7 +57,7 @@ func (j *jobRun) callBackoff(
 		if p := recover(); p != nil {
 			j.log(j.logger.Error,
 				"will use the queue's backoff because its backoff function failed",
-				"err", panicError(p))
+				"err", errtext.FromPanic(p))
 		}
 	}()
 	choice := backoff(attemptsUsed, err)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"runtime/debug"
+
+	"jobq/internal/errtext"
 )
 
 // runHandler runs the job's middleware and handler, as described for invoke. If the handler fails,
@@ -33,9 +35,9 @@ func (j *Job) invoke(result *[]byte, err *error, run func() ([]byte, error)) {
 	returned := false
 	defer func() {
 		if p := recover(); p != nil {
-			*err = panicError(p)
+			*err = errtext.FromPanic(p)
 		} else if !returned {
-			*err = errors.New(joinTruncated("the handler called runtime.Goexit or panic(nil)",
+			*err = errors.New(errtext.Join("the handler called runtime.Goexit or panic(nil)",
 				string(debug.Stack())))
 		}
 		if fatalErr := j.fatalError(); fatalErr != nil {
@@ -54,7 +56,7 @@ func (h *handler) runInMiddleware(job *Job, host jobHost) (result []byte, err er
 	run := func(ctx context.Context) (err error) {
 		defer func() {
 			if p := recover(); p != nil {
-				err = panicError(p)
+				err = errtext.FromPanic(p)
 			}
 		}()
 		result, err = h.run(job.insideHandler(ctx), job, host)

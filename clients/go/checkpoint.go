@@ -3,6 +3,8 @@ package jobq
 import (
 	"context"
 	"fmt"
+
+	"jobq/internal/pgjson"
 )
 
 // checkpointStep is the step under which the server stores a job's checkpoint.
@@ -23,7 +25,7 @@ const checkpointStep = "jobq.checkpoint"
 // is not a [StepFailed], so that the job cannot move past that step. The previous checkpoint then
 // remains.
 func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
-	text, err := encodeRoundTrip("value", value)
+	text, err := pgjson.EncodeRoundTrip("value", value)
 	if err != nil {
 		return fmt.Errorf("jobq: the checkpoint is not JSON-serializable: %w", err)
 	}
@@ -54,7 +56,7 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 func Checkpoint[T any](job *Job) (value T, found bool, err error) {
 	text, found := job.store.findStep(checkpointStep)
 	if saved := job.checkpoint.Load(); saved != nil {
-		text, found = asStored(*saved), true
+		text, found = pgjson.AsStored(*saved), true
 	}
 	if !found {
 		return value, false, nil

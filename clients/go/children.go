@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
 )
 
 const (
@@ -123,7 +126,7 @@ func (c Child) decodeResult(target any) error {
 	if c.ResultDropped != nil { // a retry would read the same result
 		return fmt.Errorf("%w%.0w", c.ResultDropped, Discard(c.ResultDropped.Error()))
 	}
-	if err := decodeValue("result", coalesce(c.Result, []byte("null")), target); err != nil {
+	if err := decodeValue("result", pgjson.Coalesce(c.Result, []byte("null")), target); err != nil {
 		return fmt.Errorf("cannot decode the result of child %d: %w", c.ID, err)
 	}
 	return nil
@@ -248,7 +251,7 @@ func failedChildren(children []Child) (failed []failedChild) {
 		}
 	}
 	for i, child := range failed {
-		text := joinWithin(max(maxChildErrorsBytes/len(failed), minChildErrorBytes), *child.Error)
+		text := errtext.JoinWithin(max(maxChildErrorsBytes/len(failed), minChildErrorBytes), *child.Error)
 		if failed[i].Error = &text; text == "" {
 			failed[i].Error = nil
 		}
@@ -275,7 +278,7 @@ func withFailures(children []Child, failed []failedChild) []Child {
 func (d Definition[T]) childJobs(payloads []T, options []ChildOption) childJobs {
 	return childJobs{
 		name: d.name, queue: d.queue, count: len(payloads),
-		payload: func(i int) (json.RawMessage, error) { return encodePayload(payloads[i]) },
+		payload: func(i int) (json.RawMessage, error) { return pgjson.EncodePayload(payloads[i]) },
 		serialize: func(ctx context.Context, send func([]byte) error) error {
 			return d.serializeChildren(ctx, payloads, options, send)
 		},
@@ -293,7 +296,7 @@ func (d Definition[T]) serializeChildren(ctx context.Context, payloads []T, opti
 			return err
 		}
 		calls[i], jobs[i] = a, &NewJob{Name: d.name, Queue: d.queue, Headers: a.headers}
-		if jobs[i].Payload, err = encodePayload(payload); err != nil {
+		if jobs[i].Payload, err = pgjson.EncodePayload(payload); err != nil {
 			return err
 		}
 	}
@@ -303,7 +306,7 @@ func (d Definition[T]) serializeChildren(ctx context.Context, payloads []T, opti
 			elements[i] = calls[i].encodeJobOptions(job.Headers)
 			elements[i]["queue"], elements[i]["payload"] = d.queue, job.Payload
 		}
-		text, err := encodeValue("children", elements)
+		text, err := pgjson.Encode("children", elements)
 		if err != nil {
 			return fmt.Errorf("jobq: the child jobs are not JSON-serializable: %w", err)
 		}

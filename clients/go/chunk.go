@@ -10,6 +10,9 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"jobq/internal/chans"
+	"jobq/internal/errtext"
 )
 
 var (
@@ -198,7 +201,7 @@ func (r *jobRunner) collectChunk(first *jobRun, m *bulkHandler) *jobChunk {
 	q.fillChunks()
 	r.wakeup.capacityFreed(q)
 	r.mu.Unlock()
-	waitFor(c.full, wait, r.state.stopRequested)
+	chans.Wait(c.full, wait, r.state.stopRequested)
 	r.mu.Lock()
 	delete(q.openChunks, c)
 	return c
@@ -298,7 +301,7 @@ func (c *jobChunk) callHandler(base context.Context, joined []*chunkMember) {
 	returned := false
 	defer func() {
 		if !returned {
-			err := panicError(recover())
+			err := errtext.FromPanic(recover())
 			for _, member := range joined {
 				member.outcome = err
 			}

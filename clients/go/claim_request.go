@@ -1,6 +1,10 @@
 package jobq
 
-import "time"
+import (
+	"time"
+
+	"jobq/internal/dbconn"
+)
 
 const (
 	maxClaimJobs  = 1000 // per claim
@@ -19,8 +23,8 @@ type claimRequest struct {
 }
 
 // names returns the requested queue names and patterns as a text[].
-func (r *claimRequest) names() queryParam {
-	return textArrayParam(len(r.queues), func(i int) []byte { return []byte(r.queues[i].name) })
+func (r *claimRequest) names() dbconn.Param {
+	return dbconn.TextArray(len(r.queues), func(i int) []byte { return []byte(r.queues[i].name) })
 }
 
 // findQueue returns the requested queue with this name, falling back to a matching pattern.
@@ -51,7 +55,7 @@ func (c *claimer) nextRequest(now time.Time, queues []*queueSlots) *claimRequest
 		capacity := q.capacity()
 		q.wasFull = capacity == 0
 		// A pooler may have no server connection to spare for the interrupt.
-		if q.wasFull && c.conn.behindPooler {
+		if q.wasFull && c.conn.BehindPooler {
 			r.maxWait = min(r.maxWait, q.timeUntilFreeSlot(now))
 		}
 		if q.wasFull || now.Before(q.retryAt) {

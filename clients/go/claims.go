@@ -8,6 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"jobq/internal/chans"
+	"jobq/internal/dbconn"
+	"jobq/internal/errtext"
+
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
@@ -45,7 +49,7 @@ type claimer struct {
 	results *resultWriter
 	runner  *jobRunner
 
-	conn       *connection
+	conn       *dbconn.Conn
 	lostClaims *lostClaims
 
 	// Protected by mu.
@@ -66,22 +70,22 @@ type claimer struct {
 func (c *claimer) connect() error {
 	for {
 		installed := false
-		err := c.conn.query(0, "SELECT 1 FROM pg_extension WHERE extname = 'jobq'", nil,
+		err := c.conn.Query(0, "SELECT 1 FROM pg_extension WHERE extname = 'jobq'", nil,
 			func([][]byte) { installed = true })
 		switch {
 		case err == nil && !installed:
 			return errors.New("jobq: the jobq extension is not installed in this database: run " +
 				"CREATE EXTENSION jobq, or check the database URL")
-		case err == errLivenessUnsupported:
-			return fmt.Errorf("jobq: %w", errLivenessUnsupported)
-		case err == nil || err == errStopped:
+		case err == dbconn.ErrLivenessUnsupported:
+			return fmt.Errorf("jobq: %w", dbconn.ErrLivenessUnsupported)
+		case err == nil || err == dbconn.ErrStopped:
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.extensionVerified = err == nil
 			return nil
-		case sqlState(err) != "":
-			c.conn.close()
-			_ = c.conn.recordFailure(err)
+		case errtext.SQLState(err) != "":
+			c.conn.Close()
+			_ = c.conn.RecordFailure(err)
 		}
 	}
 }
@@ -91,10 +95,10 @@ func (c *claimer) connect() error {
 func (c *claimer) initSession(pg *pgconn.PgConn, pooled bool) error {
 	if c.sessionLiveness {
 		if pooled {
-			return errLivenessUnsupported
+			return dbconn.ErrLivenessUnsupported
 		}
 		c.leases.requestHeartbeat()
-		ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), dbconn.ConnectTimeout)
 		defer cancel()
 		if err := pg.Exec(ctx, "SET jobq.session_liveness = on").Close(); err != nil {
 			return err
@@ -106,19 +110,19 @@ func (c *claimer) initSession(pg *pgconn.PgConn, pooled bool) error {
 
 // run is the claim loop. It returns when the worker exits.
 func (c *claimer) run() {
-	defer c.conn.shutDown()
+	defer c.conn.ShutDown()
 	reporter := &workerReporter{
 		workerConfig: c.workerConfig, slots: c.slots, conn: c.conn, startedAt: time.Now(),
 	}
-	for !waitFor(c.state.closed, 0, nil) {
-		if c.conn.pg == nil && c.conn.connect() != nil {
+	for !chans.Wait(c.state.closed, 0, nil) {
+		if c.conn.PG == nil && c.conn.Connect() != nil {
 			c.abandonLostClaimsIfStopping()
 			continue
 		}
 		// Skip the status report while claims are failing, because a successful report would make
 		// the connection look healthy again. A worker with no queues never claims, so it has to
 		// report regardless.
-		failing := c.conn.backoff > 0
+		failing := c.conn.Backoff > 0
 		if reporter.isDue() && (!failing || c.queueCount == 0) && c.mode != modeWoken {
 			reporter.sendAlive()
 			continue
@@ -157,7 +161,7 @@ func (c *claimer) run() {
 			c.wakeup.sleep(wait)
 		}
 	}
-	if c.conn.pg != nil && c.lostClaims.undo() == nil {
+	if c.conn.PG != nil && c.lostClaims.undo() == nil {
 		reporter.sendStopped()
 	}
 }
@@ -185,7 +189,7 @@ func (c *claimer) waitUntilResolved() {
 		c.mu.Lock()
 		unresolved := c.claimInFlight || !c.lostClaims.isEmpty()
 		c.mu.Unlock()
-		if !unresolved || waitFor(c.state.closed, 10*time.Millisecond, nil) {
+		if !unresolved || chans.Wait(c.state.closed, 10*time.Millisecond, nil) {
 			return
 		}
 	}
@@ -246,7 +250,7 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 	r = c.nextRequest(now, c.slots.queues)
 	c.wakeup.asleep = r == nil
 	if r != nil {
-		c.claimInFlight = c.mode != modeIdle || r.maxWait < claimWait || c.conn.overridesIsolation
+		c.claimInFlight = c.mode != modeIdle || r.maxWait < claimWait || c.conn.OverridesIsolation
 		// We have held mu since finding the full queues, so we cannot miss a slot that frees up.
 		if r.maxWait > 0 {
 			c.wait = &claimerWait{id: r.id, isClaim: c.claimInFlight, done: make(chan struct{})}
@@ -336,9 +340,9 @@ func (c *claimer) exitIfEmpty() {
 	}
 	heldBack := false
 	queues, _ := c.slots.list()
-	names := textArrayParam(len(queues), func(i int) []byte { return []byte(queues[i]) })
-	err := c.conn.query(0, "SELECT 1 FROM jobq._held_back($1::text[])",
-		[]queryParam{names}, func([][]byte) { heldBack = true })
+	names := dbconn.TextArray(len(queues), func(i int) []byte { return []byte(queues[i]) })
+	err := c.conn.Query(0, "SELECT 1 FROM jobq._held_back($1::text[])",
+		[]dbconn.Param{names}, func([][]byte) { heldBack = true })
 	if err != nil || heldBack {
 		c.wakeup.sleep(100 * time.Millisecond)
 	} else {

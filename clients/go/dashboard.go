@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"net/http"
 
+	"jobq/internal/dashboard"
+
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
@@ -53,11 +55,11 @@ func Dashboard[Pool *pgxpool.Pool | *sql.DB](pool Pool, options DashboardOptions
 	if pool == nil || options.Authorize == nil {
 		panic("jobq: Dashboard needs a pool and an Authorize function")
 	}
-	return &dashboardMount{
-		source: pool, slots: make(chan struct{}, dashboardMaxConnections),
-		authorize: options.authorize, hidePayloads: options.HidePayloads,
-		info: func(message string, args ...any) { options.log().Info(message, args...) },
-		warn: func(message string, args ...any) { options.log().Warn(message, args...) },
+	return &dashboard.Mount{
+		Source: pool, Slots: make(chan struct{}, dashboard.MaxConnections),
+		Authorize: options.authorize, HidePayloads: options.HidePayloads,
+		Info: func(message string, args ...any) { options.log().Info(message, args...) },
+		Warn: func(message string, args ...any) { options.log().Warn(message, args...) },
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"strconv"
 	"time"
+
+	"jobq/internal/dbconn"
 )
 
 // maxClaimBytes limits the total size of the jobs in one claim. A lower limit would not help,
@@ -16,11 +18,11 @@ const maxClaimBytes = maxPrefetchBytes
 // waitForJob blocks until one of the requested queues is likely to have a job, and returns false on
 // timeout. Unlike a blocking claim, it does not hold a snapshot while waiting.
 func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, err error) {
-	if c.conn.behindPooler { // other clients may be waiting for the server connection
+	if c.conn.BehindPooler { // other clients may be waiting for the server connection
 		wait = min(wait, claimWait)
 	}
-	err = c.conn.query(wait, "CALL jobq._wait($1, $2, $3, $4, NULL)",
-		[]queryParam{r.names(), textParam(formatInterval(wait)), c.groups, r.id.param()},
+	err = c.conn.Query(wait, "CALL jobq._wait($1, $2, $3, $4, NULL)",
+		[]dbconn.Param{r.names(), dbconn.Text(formatInterval(wait)), c.groups, r.id.param()},
 		func(row [][]byte) { found = row[0] != nil })
 	return found, err
 }
@@ -29,13 +31,13 @@ func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, e
 // adjacent in the result. If the claim fails but may have committed, it is added to lostClaims.
 func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*jobRun, err error) {
 	// Keep this statement short: behind a pooler, it is parsed and planned on every call.
-	err = c.conn.query(wait,
+	err = c.conn.Query(wait,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8, $9)",
-		[]queryParam{
-			r.names(), textParam(strconv.Itoa(r.maxJobs)), textParam(c.name),
-			textParam(formatInterval(wait)), c.groups,
-			textParam(intArray(r.queueLimits)), textParam(strconv.Itoa(maxClaimBytes)),
-			textParam(intArray(r.groupBatchSizes)), r.id.param(),
+		[]dbconn.Param{
+			r.names(), dbconn.Text(strconv.Itoa(r.maxJobs)), dbconn.Text(c.name),
+			dbconn.Text(formatInterval(wait)), c.groups,
+			dbconn.Text(intArray(r.queueLimits)), dbconn.Text(strconv.Itoa(maxClaimBytes)),
+			dbconn.Text(intArray(r.groupBatchSizes)), r.id.param(),
 		},
 		func(row [][]byte) {
 			if row[0] != nil {
@@ -45,7 +47,7 @@ func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*jobRun, er
 	if err == nil {
 		return jobs, nil
 	}
-	if len(jobs) > 0 || errors.Is(err, errMayHaveCommitted) {
+	if len(jobs) > 0 || errors.Is(err, dbconn.ErrMayHaveCommitted) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.lostClaims.add(r.id)
@@ -62,7 +64,7 @@ func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*jobRun, er
 // it claimed the jobs.
 func (c *claimer) parseClaim(r *claimRequest, response []byte) []*jobRun {
 	elapsed, rest, _ := bytes.Cut(response[len("["):len(response)-len("]]")], []byte(",\n["))
-	now, sent := time.Now(), c.conn.sentAt
+	now, sent := time.Now(), c.conn.SentAt
 	claimedAt := sent.Add(min(time.Duration(parseInt(elapsed))*time.Millisecond, now.Sub(sent)))
 	lines := bytes.Split(rest, []byte("],\n["))
 	jobs := make([]*jobRun, len(lines))

@@ -1,6 +1,10 @@
 package jobq
 
-import "time"
+import (
+	"time"
+
+	"jobq/internal/dbconn"
+)
 
 // EndsBySQL is for handlers that pass the job's ID and token to other code, which completes or
 // suspends the job in SQL. The worker does not treat that as a lost lease: it logs no warning, lets
@@ -13,7 +17,7 @@ func EndsBySQL() WorkerOption { return func(s *workerConfig) { s.endsBySQL, s.pr
 // suspended directly in SQL. jobAt returns the job for a key in responses. When in doubt, the lease
 // is still reported as lost.
 func (l *leaseTracker) markFinishedBySQL(
-	c *connection, responses map[int]operationResponse, jobAt func(int) *jobRun,
+	c *dbconn.Conn, responses map[int]operationResponse, jobAt func(int) *jobRun,
 ) {
 	for i, resp := range responses {
 		if l.endsBySQL && resp.status == statusLost && l.wasFinishedBySQL(c, jobAt(i)) {
@@ -25,15 +29,15 @@ func (l *leaseTracker) markFinishedBySQL(
 // wasFinishedBySQL reports whether the job's token became invalid because the job was completed or
 // suspended in SQL. The server doesn't report the cause, so we infer it from the job's state and
 // attempt count: a crash or timeout counts as an attempt, but a suspension does not.
-func (l *leaseTracker) wasFinishedBySQL(c *connection, job *jobRun) bool {
-	if c.pg == nil {
+func (l *leaseTracker) wasFinishedBySQL(c *dbconn.Conn, job *jobRun) bool {
+	if c.PG == nil {
 		return false
 	}
 	state, attempt, worker := JobState(""), 0, ""
-	err := c.query(0, "SELECT state, attempt, worker FROM jobq.job(($1::bigint[])[1])",
-		[]queryParam{bigintArrayParam(1, func(int) int64 { return job.ID })},
+	err := c.Query(0, "SELECT state, attempt, worker FROM jobq.job(($1::bigint[])[1])",
+		[]dbconn.Param{dbconn.BigintArray(1, func(int) int64 { return job.ID })},
 		func(row [][]byte) {
-			state, attempt, worker = JobState(row[0]), int(decodeInt(row[1])), string(row[2])
+			state, attempt, worker = JobState(row[0]), int(dbconn.DecodeInt(row[1])), string(row[2])
 		})
 	if err != nil {
 		return false
@@ -62,9 +66,9 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *jobRun) bool {
 	return false
 }
 
-func hasQueue(c *connection, name string) (found bool) {
-	err := c.query(0, "SELECT FROM jobq.queues WHERE queue = $1",
-		[]queryParam{textParam(name)},
+func hasQueue(c *dbconn.Conn, name string) (found bool) {
+	err := c.Query(0, "SELECT FROM jobq.queues WHERE queue = $1",
+		[]dbconn.Param{dbconn.Text(name)},
 		func([][]byte) { found = true })
 	return err == nil && found
 }

@@ -6,6 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
 )
 
 // Enqueue adds a job to the queue.
@@ -65,7 +68,7 @@ func (d Definition[T]) OpenBatch(
 // returns true, or false if the batch was already closed.
 func CloseBatch(ctx context.Context, db DB, batch int64) (closed bool, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.close_batch($1)", batch).Scan(&closed)
-	return closed, withHint(err)
+	return closed, errtext.WithHint(err)
 }
 
 // Enqueued returns the payloads of this definition's unfinished jobs in enqueue order, for test
@@ -81,7 +84,7 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 	if err == nil {
 		err = decodeValue("payloads", []byte(payloadsJSON), &payloads)
 	}
-	return payloads, withHint(err)
+	return payloads, errtext.WithHint(err)
 }
 
 // sendJobs runs the enqueue middleware around a call to the given SQL function, and scans the
@@ -98,7 +101,7 @@ func (d Definition[T]) sendJobs(
 		jobs[i] = NewJob{
 			Name: d.name, Queue: d.queue, Headers: a.headers, Scheduled: function == "schedule",
 		}
-		if jobs[i].Payload, err = encodePayload(payload); err != nil {
+		if jobs[i].Payload, err = pgjson.EncodePayload(payload); err != nil {
 			return err
 		}
 	}
@@ -123,7 +126,7 @@ func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) 
 	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)",
 		[]any{queue, string(job.Payload), jobOptions["name"]}
 	if delete(jobOptions, "name"); len(jobOptions) > 0 {
-		text, err := encodeValue("", jobOptions)
+		text, err := pgjson.Encode("", jobOptions)
 		if err != nil {
 			return 0, fmt.Errorf("jobq: the headers are not JSON-serializable: %w", err)
 		}
@@ -132,7 +135,7 @@ func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) 
 	for {
 		var id *string
 		if err := db.QueryRow(ctx, query, values...).Scan(&id); err != nil {
-			return 0, withHint(err)
+			return 0, errtext.WithHint(err)
 		}
 		if id != nil {
 			return strconv.ParseInt(*id, 10, 64)
@@ -169,7 +172,7 @@ func (a *sqlCall) send(
 		a.add("payload", "jsonb", string(payloads[0]))
 	}
 	if hasHeaders {
-		text, err := encodeValue("headers", allHeaders)
+		text, err := pgjson.Encode("headers", allHeaders)
 		if err != nil {
 			return fmt.Errorf("jobq: the headers are not JSON-serializable: %w", err)
 		}

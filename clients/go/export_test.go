@@ -1,32 +1,36 @@
 package jobq
 
-import "time"
+import (
+	"time"
+
+	"jobq/internal/dbconn"
+)
 
 // PreparedRuns sends two empty completion batches in a new session, running the SQL in between
 // after each one. It returns the number of prepared statement executions.
 func PreparedRuns(w *Worker, between string) (runs int64, err error) {
-	defer w.results.conn.close()
-	none := bigintArrayParam(0, nil)
+	defer w.results.conn.Close()
+	none := dbconn.BigintArray(0, nil)
 	for i := 0; i < 2 && err == nil; i++ {
-		err = w.results.conn.query(0, "SELECT jobq._complete_many($1, $2, NULL, 1)",
-			[]queryParam{none, none}, nil)
+		err = w.results.conn.Query(0, "SELECT jobq._complete_many($1, $2, NULL, 1)",
+			[]dbconn.Param{none, none}, nil)
 		if err == nil {
-			err = w.results.conn.query(0, between, nil, nil)
+			err = w.results.conn.Query(0, between, nil, nil)
 		}
 	}
 	if err != nil {
 		return 0, err
 	}
-	err = w.results.conn.query(0,
+	err = w.results.conn.Query(0,
 		"SELECT generic_plans + custom_plans FROM pg_prepared_statements",
-		nil, func(row [][]byte) { runs = decodeInt(row[0]) })
+		nil, func(row [][]byte) { runs = dbconn.DecodeInt(row[0]) })
 	return runs, err
 }
 
 // GenericPlans sends eight batches with different sizes and lock timeouts in a new session, and
 // returns how many of them used a generic plan.
 func GenericPlans(w *Worker) (plans int64, err error) {
-	defer w.results.conn.close()
+	defer w.results.conn.Close()
 	var batch []*operation
 	for len(batch) < 8 {
 		batch = append(batch, &operation{action: actionUpdate, job: &jobRun{Job: Job{ID: 1, Token: 1}}})
@@ -34,8 +38,8 @@ func GenericPlans(w *Worker) (plans int64, err error) {
 			return 0, err
 		}
 	}
-	err = w.results.conn.query(0, "SELECT generic_plans FROM pg_prepared_statements",
-		nil, func(row [][]byte) { plans = decodeInt(row[0]) })
+	err = w.results.conn.Query(0, "SELECT generic_plans FROM pg_prepared_statements",
+		nil, func(row [][]byte) { plans = dbconn.DecodeInt(row[0]) })
 	return plans, err
 }
 

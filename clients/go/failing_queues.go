@@ -3,6 +3,9 @@ package jobq
 import (
 	"fmt"
 	"time"
+
+	"jobq/internal/dbconn"
+	"jobq/internal/errtext"
 )
 
 // pauseFailingQueues handles a claim that failed with err. It pauses the queues that are at fault,
@@ -26,7 +29,7 @@ func (c *claimer) pauseFailingQueues(queues []*queueSlots, err error) {
 // still fail on their own. It returns false if an error that is not about the queues ends the
 // search.
 func (c *claimer) findFailingQueues(queues []*queueSlots, err error) bool {
-	if state := sqlState(err); state == "" || state == sqlStateQueryCanceled || c.conn.pg == nil {
+	if state := errtext.SQLState(err); state == "" || state == dbconn.QueryCanceled || c.conn.PG == nil {
 		return false
 	}
 	if len(queues) == 1 {
@@ -57,7 +60,7 @@ func (c *claimer) findFailingQueues(queues []*queueSlots, err error) bool {
 
 // recordQueueError sets the queue's lastError, and logs it if it is new.
 func (c *claimer) recordQueueError(q *queueSlots, err error) {
-	problem := fmt.Sprintf("cannot claim jobs from queue %q: %s", q.name, describeError(err))
+	problem := fmt.Sprintf("cannot claim jobs from queue %q: %s", q.name, errtext.Describe(err))
 	c.mu.Lock()
 	logged := q.lastError == problem
 	q.lastError = problem

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"jobq/internal/errtext"
 )
 
 const (
@@ -73,7 +75,7 @@ func savedFlag(err error) *atomic.Bool {
 
 // failureMessage returns the message of a step's error, in a form that is stored without change.
 func failureMessage(err error) string {
-	return joinWithin(maxMessageBytes, cmp.Or(errorMessage(err), "the step failed"))
+	return errtext.JoinWithin(maxMessageBytes, cmp.Or(errtext.Message(err), "the step failed"))
 }
 
 // restoredError adds the original errors to one in which the handler has wrapped final failures.
@@ -177,7 +179,7 @@ func (f finalFailure) save(job *Job, tx *jobTransaction) (err error) {
 		savedFlag(f.err).Store(true)
 	}
 	// If the step's own SQL error has aborted the transaction, report that error.
-	if sqlState(err) == inFailedTransaction {
+	if errtext.SQLState(err) == inFailedTransaction {
 		err, _ = restoreOriginals(f.err)
 	}
 	return err

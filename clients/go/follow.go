@@ -11,6 +11,9 @@ import (
 	"sync"
 	"time"
 
+	"jobq/internal/chans"
+	"jobq/internal/errtext"
+
 	"github.com/jackc/pgx/v5"
 )
 
@@ -86,7 +89,7 @@ func Follow(ctx context.Context, db DB, id, startAfter int64, fn func(LogLine) e
 			return ctx.Err()
 		}
 		if errors.Is(page.err, errOutage) && (established || time.Now().Before(deadline)) {
-			if waitFor(ctx.Done(), retryInterval, nil) {
+			if chans.Wait(ctx.Done(), retryInterval, nil) {
 				return ctx.Err()
 			}
 			continue
@@ -162,11 +165,11 @@ func pollJSON(ctx context.Context, db DB, value any, query string, args ...any) 
 	if err == nil {
 		return json.Unmarshal([]byte(text), value)
 	}
-	state := sqlState(err)
+	state := errtext.SQLState(err)
 	if state != "" && strings.Contains("0A 22 25 3F 42 JQ", state[:2]) || isClosed(db, err) {
-		return withHint(err)
+		return errtext.WithHint(err)
 	}
-	return fmt.Errorf("%w%.0w", withHint(err), errOutage)
+	return fmt.Errorf("%w%.0w", errtext.WithHint(err), errOutage)
 }
 
 // isClosed reports whether db, which has just returned err, will never reconnect.

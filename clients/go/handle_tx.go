@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 
+	"jobq/internal/errtext"
+
 	"github.com/jackc/pgx/v5"
 )
 
@@ -129,7 +131,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 		return host.runTransaction(pool, func() (any, error) {
 			for attempt := 1; ; attempt++ {
 				value, err := runOnce(ctx, payload, job, host)
-				switch sqlState(err) {
+				switch errtext.SQLState(err) {
 				case "40001", "40P01", "55P03": // serialization failure, deadlock or lock timeout
 					if attempt < 4 && ctx.Err() == nil {
 						continue

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"jobq/internal/chans"
+	"jobq/internal/dbconn"
 )
 
 // Health is a snapshot of a worker's health, as served by its health check.
@@ -35,12 +38,12 @@ type Health struct {
 // Health returns the worker's current health, without querying the database.
 func (w *Worker) Health() Health {
 	problems := []string{}
-	for _, c := range []*connection{w.claimer.conn, w.results.conn} {
-		if problem := c.currentError(); problem != "" {
+	for _, c := range []*dbconn.Conn{w.claimer.conn, w.results.conn} {
+		if problem := c.CurrentError(); problem != "" {
 			problems = append(problems, problem)
 		}
 	}
-	connected := w.claimer.conn.connected()
+	connected := w.claimer.conn.Connected()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.state.exitMessage != "" {
@@ -109,11 +112,11 @@ func (w *Worker) ServeHTTP(response http.ResponseWriter, request *http.Request) 
 
 // monitor checks for exhausted pools and stuck handlers until the worker exits.
 func (w *Worker) monitor() {
-	for !waitFor(w.state.closed, 250*time.Millisecond, nil) {
+	for !chans.Wait(w.state.closed, 250*time.Millisecond, nil) {
 		w.pools.checkUsage()
 		// During an outage, handlers may just be waiting for the database.
 		recent := w.config.stuckAfter
-		if !w.claimer.conn.failedWithin(recent) && !w.results.conn.failedWithin(recent) {
+		if !w.claimer.conn.FailedWithin(recent) && !w.results.conn.FailedWithin(recent) {
 			w.runner.checkStuck()
 		}
 	}

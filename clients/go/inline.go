@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 const nextDueSQL = `SELECT coalesce(jobq._next_start(ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)),
@@ -45,7 +47,7 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 			greatest(greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp(), '0'), local => true)::text`, due)
 	}
 	if in.err != nil {
-		return withHint(in.err)
+		return errtext.WithHint(in.err)
 	}
 	return in.handlerErr
 }
@@ -152,7 +154,7 @@ func (in *inlineRunner) run(job *jobRun) {
 				o.queue, o.delay, o.text)
 		}
 		in.queryValue("SELECT jobq.release($1, $2, $3::text::interval, $4)::text",
-			job.ID, job.Token, requested.delay, errorText(err))
+			job.ID, job.Token, requested.delay, errtext.Format(err))
 	default:
 		if !isExplicit && job.outcome != RunCancelled && in.handlerErr == nil {
 			in.handlerErr = &HandlerError{fmt.Sprintf("%v failed: %v", job, err), err}

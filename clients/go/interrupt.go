@@ -3,6 +3,9 @@ package jobq
 import (
 	"slices"
 	"time"
+
+	"jobq/internal/chans"
+	"jobq/internal/dbconn"
 )
 
 // At shutdown, we close the claim connection if an idle wait outlasts its interrupt by this long.
@@ -56,13 +59,13 @@ func (c *claimer) abandonIdleWait() {
 	}
 	done, deadline := c.wait.done, c.wait.interruptedAt.Add(interruptTimeout)
 	c.mu.Unlock()
-	if waitFor(done, time.Until(deadline), nil) {
+	if chans.Wait(done, time.Until(deadline), nil) {
 		return
 	}
-	c.conn.interrupt()
-	waitFor(done, time.Second, nil)
+	c.conn.Interrupt()
+	chans.Wait(done, time.Second, nil)
 	// Give the loop a second to reconnect, so that it can report that the worker has stopped.
-	for i := 0; i < 100 && !c.conn.connected(); i++ {
+	for i := 0; i < 100 && !c.conn.Connected(); i++ {
 		time.Sleep(10 * time.Millisecond)
 	}
 }
@@ -100,7 +103,7 @@ func (r *resultWriter) restoreInterrupt(id claimID) {
 func (r *resultWriter) sendInterrupt() {
 	if id := r.takeInterrupt(); id != 0 {
 		_ = r.retryWhileUnavailable(func() error {
-			return r.conn.query(0, "SELECT jobq._interrupt_wait($1)", []queryParam{id.param()}, nil)
+			return r.conn.Query(0, "SELECT jobq._interrupt_wait($1)", []dbconn.Param{id.param()}, nil)
 		})
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"jobq/internal/pgjson"
 )
 
 // Job is a running job, as passed to handlers and middleware. Its methods are safe for concurrent
@@ -93,11 +95,11 @@ func (j *Job) Header(name string, value any) bool {
 	if decoder.Decode(value) != nil {
 		return false
 	}
-	return checkIntegers(name, text, value) == nil
+	return pgjson.CheckIntegers(name, text, value) == nil
 }
 
 // Headers returns all headers as a raw JSON object.
-func (j *Job) Headers() json.RawMessage { return coalesce(j.headers, []byte("{}")) }
+func (j *Job) Headers() json.RawMessage { return pgjson.Coalesce(j.headers, []byte("{}")) }
 
 // Payload returns the raw JSON payload, as formatted by the server.
 func (j *Job) Payload() json.RawMessage { return j.payload }

@@ -9,6 +9,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
 )
 
 const maxDropReasonBytes = 280
@@ -31,8 +34,8 @@ func tooLarge(result []byte) dropCause {
 
 func rejectedByServer(err error) dropCause {
 	return dropCause{
-		reason: "the server rejected it with SQLSTATE " + sqlState(err),
-		detail: ": " + describeError(err),
+		reason: "the server rejected it with SQLSTATE " + errtext.SQLState(err),
+		detail: ": " + errtext.Describe(err),
 	}
 }
 
@@ -47,9 +50,9 @@ func (j *Job) encodeResult(log Logger, value any) (text []byte, err error) {
 		value = optional.OptionalResult()
 	}
 	if j.isChild && !isOptional {
-		text, err = encodeRoundTrip("result", value)
+		text, err = pgjson.EncodeRoundTrip("result", value)
 	} else {
-		text, err = encodeValue("result", value)
+		text, err = pgjson.Encode("result", value)
 	}
 	if err == nil {
 		return text, nil
@@ -75,7 +78,7 @@ func (j *Job) dropResult(log Logger, cause dropCause) ([]byte, error) {
 	}
 	j.resultIsOptional = true
 	j.log(log.Error, "completed, but its result could not be stored: "+cause.reason+cause.detail)
-	return dropMarker(joinWithin(maxDropReasonBytes, cause.reason)), nil
+	return dropMarker(errtext.JoinWithin(maxDropReasonBytes, cause.reason)), nil
 }
 
 // replaceResult is like dropResult, but for a result that the server has refused. If that was
@@ -98,10 +101,10 @@ func (j *Job) mayDieOfResult(result []byte) bool {
 	return result != nil && (j.isChild || j.isBatchMember) && !j.resultIsOptional
 }
 
-// failureText is like errorText, but adds the hint of a handler that has returned.
+// failureText is like errtext.Format, but adds the hint of a handler that has returned.
 func (j *Job) failureText(err error) string {
 	if j.errorHint == "" {
-		return errorText(err)
+		return errtext.Format(err)
 	}
-	return joinTruncated(errorText(err), "Hint: "+j.errorHint)
+	return errtext.Join(errtext.Format(err), "Hint: "+j.errorHint)
 }

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"jobq/internal/chans"
+	"jobq/internal/errtext"
 )
 
 // jobWriter is where a claimed job's writes go, unless they belong in a transaction. The worker
@@ -69,7 +72,7 @@ func (r *jobRunner) awaitTransaction(job *jobRun, pool *txPool, tries func() (an
 	if err != nil && !job.startedInTx {
 		stoppedWorker := pool.source != nil && isClosedPool(err)
 		if !stoppedWorker && r.releaseWithoutTransaction(job, err) {
-			waitFor(r.state.stopRequested, slotRest, nil)
+			chans.Wait(r.state.stopRequested, slotRest, nil)
 		}
 	}
 	return value, err
@@ -97,7 +100,7 @@ func (r *jobRunner) releaseWithoutTransaction(job *jobRun, err error) bool {
 	if job.startedInTx || job.isOver() || !job.canAbort() {
 		return false
 	}
-	reason := describeError(err)
+	reason := errtext.Describe(err)
 	text := "could not begin its transaction: " + reason
 	if now := time.Now(); now.After(r.nextPoolLogAt) {
 		r.nextPoolLogAt = now.Add(poolLogInterval)
@@ -108,7 +111,7 @@ func (r *jobRunner) releaseWithoutTransaction(job *jobRun, err error) bool {
 	job.end(RunReleased)
 	r.limits.discountJob(job)
 	r.results.add(&operation{
-		job: job, action: actionRelease, text: joinTruncated(text), noTransaction: true,
+		job: job, action: actionRelease, text: errtext.Join(text), noTransaction: true,
 	})
 	if job.nextInGroup != nil {
 		r.releaseRest(job.nextInGroup)

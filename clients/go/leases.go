@@ -5,6 +5,9 @@ import (
 	"iter"
 	"sync"
 	"time"
+
+	"jobq/internal/dbconn"
+	"jobq/internal/errtext"
 )
 
 const leaseNotRenewed = "its lease could not be renewed in time"
@@ -212,7 +215,7 @@ func (l *leaseTracker) onLeaseLost(job *jobRun) {
 }
 
 // heartbeat renews all leases, and aborts the jobs that the server reports as lost or cancelled.
-func (l *leaseTracker) heartbeat(conn *connection) {
+func (l *leaseTracker) heartbeat(conn *dbconn.Conn) {
 	l.mu.Lock()
 	jobs := []*jobRun{}
 	for job := range l.all() {
@@ -227,14 +230,14 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 		return
 	}
 	responses := map[int]operationResponse{}
-	err := conn.query(0,
+	err := conn.Query(0,
 		`SELECT n, status FROM jobq.extend_many($1, $2) WITH ORDINALITY e(job, status, n)
 		WHERE status <> 'ok'`,
-		[]queryParam{
-			bigintArrayParam(len(jobs), func(i int) int64 { return jobs[i].ID }),
-			bigintArrayParam(len(jobs), func(i int) int64 { return jobs[i].Token }),
+		[]dbconn.Param{
+			dbconn.BigintArray(len(jobs), func(i int) int64 { return jobs[i].ID }),
+			dbconn.BigintArray(len(jobs), func(i int) int64 { return jobs[i].Token }),
 		}, func(row [][]byte) {
-			responses[int(decodeInt(row[0]))-1] = operationResponse{status: string(row[1])}
+			responses[int(dbconn.DecodeInt(row[0]))-1] = operationResponse{status: string(row[1])}
 		})
 	if err == nil {
 		l.markFinishedBySQL(conn, responses, func(i int) *jobRun { return jobs[i] })
@@ -242,8 +245,8 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
-		if state := sqlState(err); state != "" && state != sqlStateQueryCanceled {
-			_ = conn.recordFailure(err)
+		if state := errtext.SQLState(err); state != "" && state != dbconn.QueryCanceled {
+			_ = conn.RecordFailure(err)
 		}
 		l.nextHeartbeatAt = time.Now().Add(100 * time.Millisecond)
 		return

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"iter"
+
+	"jobq/internal/pgjson"
 )
 
 // AnyFinishedState selects completed, cancelled and expired jobs in a [JobFilter]. It is never the
@@ -98,7 +100,7 @@ func (f JobFilter) buildCall() (*sqlCall, error) {
 		}
 	}
 	if f.Has != nil {
-		has, err := encodeValue("Has", f.Has)
+		has, err := pgjson.Encode("Has", f.Has)
 		if err != nil {
 			return nil, fmt.Errorf("jobq: the filter is not JSON-serializable: %w", err)
 		}

@@ -2,6 +2,8 @@ package jobq
 
 import (
 	"unicode"
+
+	"jobq/internal/errtext"
 )
 
 // Logger receives the worker's log messages. A [*log/slog.Logger] implements it, and args are
@@ -22,6 +24,6 @@ func (l escapingLogger) Warn(text string, args ...any)  { l.next.Warn(escapeLine
 func (l escapingLogger) Error(text string, args ...any) { l.next.Error(escapeLine(text), args...) }
 
 func escapeLine(text string) string {
-	return escapeRunes(text,
+	return errtext.Escape(text,
 		func(c rune) bool { return unicode.In(c, unicode.Cc, unicode.Zl, unicode.Zp) })
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"jobq/internal/chans"
 )
 
 const (
@@ -47,7 +49,7 @@ func (b *logBuffer) start() (flush func()) {
 	return func() {
 		b.setChannel(nil)
 		close(writes)
-		waitFor(done, logFlushTimeout, nil)
+		chans.Wait(done, logFlushTimeout, nil)
 	}
 }
 

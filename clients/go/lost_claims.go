@@ -7,6 +7,9 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"jobq/internal/dbconn"
+	"jobq/internal/errtext"
 )
 
 const (
@@ -27,11 +30,11 @@ func newClaimID() claimID {
 }
 
 // param encodes the ID, with zero as NULL.
-func (id claimID) param() queryParam {
+func (id claimID) param() dbconn.Param {
 	if id == 0 {
-		return queryParam{}
+		return dbconn.Param{}
 	}
-	return textParam(strconv.FormatInt(int64(id), 10))
+	return dbconn.Text(strconv.FormatInt(int64(id), 10))
 }
 
 // lostClaims undoes claims whose response was lost, so that their jobs are released instead of
@@ -40,7 +43,7 @@ func (id claimID) param() queryParam {
 type lostClaims struct {
 	*workerConfig
 	mu   *sync.Mutex
-	conn *connection
+	conn *dbconn.Conn
 
 	ids        []claimID
 	nextUndoAt time.Time
@@ -77,11 +80,11 @@ func (l *lostClaims) undo() error {
 
 // undoOne returns false if the claim is still running.
 func (l *lostClaims) undoOne(id claimID) (done bool, err error) {
-	err = l.conn.query(0, "SELECT jobq._undo_claim($1)", []queryParam{id.param()},
+	err = l.conn.Query(0, "SELECT jobq._undo_claim($1)", []dbconn.Param{id.param()},
 		func(row [][]byte) { done = row[0][0] != 0 })
-	if err != nil && classifyError(err) == classRejected {
+	if err != nil && dbconn.Classify(err) == dbconn.Rejected {
 		l.log.Error("could not release the jobs of a claim whose response was lost: " +
-			describeError(err))
+			errtext.Describe(err))
 		return true, nil
 	}
 	return done, err

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"iter"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 const memberPageSize = 1000
@@ -57,7 +59,7 @@ func GetBatch(ctx context.Context, db DB, id int64) (batch *BatchInfo, err error
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, ErrNotFound
 	}
-	return batch, withHint(err)
+	return batch, errtext.WithHint(err)
 }
 
 // ListBatchMembers iterates over the members of a batch, or the children of a job, in ID order. It
@@ -74,6 +76,6 @@ func ListBatchMembers(ctx context.Context, db DB, id int64) iter.Seq2[*BatchMemb
 		if len(page) == memberPageSize {
 			next = fmt.Sprint(page[len(page)-1].ID)
 		}
-		return page, next, withHint(err)
+		return page, next, errtext.WithHint(err)
 	})
 }

@@ -7,6 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"jobq/internal/chans"
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
 )
 
 // ErrNotFound means that the job never existed or has been deleted from the history.
@@ -116,7 +120,7 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 		return nil, ErrNotFound
 	}
 	if err != nil {
-		return nil, withHint(err)
+		return nil, errtext.WithHint(err)
 	}
 	job.splitResult()
 	return job, nil
@@ -148,7 +152,7 @@ func Cancel(ctx context.Context, db DB, id int64) (status CancelStatus, err erro
 		return "", err
 	}
 	err = db.QueryRow(ctx, "SELECT jobq.cancel($1)", id).Scan(&status)
-	return status, withHint(err)
+	return status, errtext.WithHint(err)
 }
 
 // Retry makes a dead or delayed job ready to run now. For a completed job, use [Rerun]. It returns
@@ -162,7 +166,7 @@ func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
 	if errors.Is(err, sql.ErrNoRows) {
 		err = nil
 	}
-	return retried, withHint(err)
+	return retried, errtext.WithHint(err)
 }
 
 // Rerun enqueues a copy of a completed, cancelled or expired job.
@@ -175,7 +179,7 @@ func Rerun(ctx context.Context, db DB, id int64) (newID int64, err error) {
 		return 0, err
 	}
 	err = db.QueryRow(ctx, "SELECT jobq.rerun($1)", id).Scan(&newID)
-	return newID, withHint(err)
+	return newID, errtext.WithHint(err)
 }
 
 // WaitJob waits until a job is completed, dead, cancelled or expired.
@@ -192,7 +196,7 @@ func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 		if err != nil || job.Ended() {
 			return job, err
 		}
-		if waitFor(ctx.Done(), delay, nil) {
+		if chans.Wait(ctx.Done(), delay, nil) {
 			err := fmt.Errorf("jobq: job %d is still %s: %w", id, job.State, ctx.Err())
 			if errors.Is(err, context.DeadlineExceeded) {
 				err = fmt.Errorf("%w. %s", err, timeoutAdvice(job))
@@ -239,7 +243,7 @@ func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 	a := newSQLCall("alter_job")
 	a.add("job_id", "bigint", fmt.Sprint(id))
 	if changes.Payload != nil {
-		payload, err := encodePayload(changes.Payload)
+		payload, err := pgjson.EncodePayload(changes.Payload)
 		if err != nil {
 			return err
 		}
@@ -255,7 +259,7 @@ func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 		MaxAttempts(changes.MaxAttempts).apply(a)
 	}
 	call, values := a.toSQL()
-	return withHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))
+	return errtext.WithHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))
 }
 
 // DeleteJobs permanently deletes waiting, dead or finished jobs, including their history. Running
@@ -267,7 +271,7 @@ func DeleteJobs(ctx context.Context, db DB, ids []int64) (statuses []DeleteStatu
 	const query = `SELECT coalesce(json_agg(status), '[]')::text
 		FROM jobq.delete_jobs($1::text::bigint[])`
 	err = db.QueryRow(ctx, query, intArray(ids)).Scan(jsonScanner{&statuses})
-	return statuses, withHint(err)
+	return statuses, errtext.WithHint(err)
 }
 
 // Explanation is a finding from [ExplainJob], such as the reason why a job is waiting.
@@ -288,7 +292,7 @@ func ExplainJob(ctx context.Context, db DB, id int64) (explanations []Explanatio
 	}
 	const query = "SELECT coalesce(json_agg(e), '[]')::text FROM jobq.explain_job($1) e"
 	err = db.QueryRow(ctx, query, id).Scan(jsonScanner{&explanations})
-	return explanations, withHint(err)
+	return explanations, errtext.WithHint(err)
 }
 
 // Signal sends a signal to a job, which receives it in [Job.Suspend].
@@ -312,11 +316,11 @@ func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 	if arg, ok := a.args["unique_key"]; ok {
 		key = &arg.value
 	}
-	value, err := encodeValue("payload", payload)
+	value, err := pgjson.Encode("payload", payload)
 	if err != nil {
 		return "", fmt.Errorf("jobq: the signal is not JSON-serializable: %w", err)
 	}
 	const query = "SELECT jobq.signal($1, $2, $3::text::jsonb, $4)"
 	err = db.QueryRow(ctx, query, job, name, string(value), key).Scan(&status)
-	return status, withHint(err)
+	return status, errtext.WithHint(err)
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 // JobCounts holds the number of jobs in each state, for one queue.
@@ -160,7 +162,7 @@ func ListQueues(ctx context.Context, db DB) (queues []QueueInfo, err error) {
 	query := `SELECT coalesce(json_agg(` + queueAsJSON + ` ORDER BY queue COLLATE "C"), '[]')::text
 		FROM jobq.queues v`
 	err = db.QueryRow(ctx, query).Scan(jsonScanner{&queues})
-	return queues, withHint(err)
+	return queues, errtext.WithHint(err)
 }
 
 // CreateQueue creates a queue, or updates its settings.
@@ -185,7 +187,7 @@ func CreateQueue(
 	a.add("queue", "text", name)
 	call, values := a.toSQL()
 	err = db.QueryRow(ctx, "SELECT "+call, values...).Scan(&created)
-	return created, withHint(err)
+	return created, errtext.WithHint(err)
 }
 
 // PauseQueue stops all workers from claiming a queue's jobs until [ResumeQueue].

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"iter"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 const schedulePageSize = 500
@@ -81,7 +83,7 @@ func ListSchedules(ctx context.Context, db DB, queue string) iter.Seq2[*Schedule
 		if len(page) == schedulePageSize {
 			next = page[len(page)-1].Name
 		}
-		return page, next, withHint(err)
+		return page, next, errtext.WithHint(err)
 	})
 }
 
@@ -92,5 +94,5 @@ func Unschedule(ctx context.Context, db DB, name string) (removed bool, err erro
 	if err == nil {
 		forgetSchedule(name)
 	}
-	return removed, withHint(err)
+	return removed, errtext.WithHint(err)
 }

@@ -3,6 +3,8 @@ package jobq
 import (
 	"context"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 // WorkerInfo describes one worker's activity in one queue. Values that the worker has not reported
@@ -41,5 +43,5 @@ func ListWorkers(ctx context.Context, db DB, queue string) (workers []WorkerInfo
 		query, values = query+" WHERE queue = $1", []any{queue}
 	}
 	err = db.QueryRow(ctx, query, values...).Scan(jsonScanner{&workers})
-	return workers, withHint(err)
+	return workers, errtext.WithHint(err)
 }

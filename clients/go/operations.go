@@ -7,6 +7,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"jobq/internal/dbconn"
+	"jobq/internal/pgjson"
 )
 
 // progressLockTimeout is short because the handler's transaction may have locked the job in order
@@ -101,7 +104,7 @@ func unnestSQL(columns ...string) string {
 }
 
 // columnEncoder builds a statement parameter with one element per operation.
-type columnEncoder func(ops []*operation) queryParam
+type columnEncoder func(ops []*operation) dbconn.Param
 
 var (
 	textColumn  = newColumnEncoder(func(o *operation) string { return o.text })
@@ -123,8 +126,8 @@ var (
 
 // newColumnEncoder returns an encoder for a text[] parameter. Empty strings are sent as NULL.
 func newColumnEncoder(value func(*operation) string) columnEncoder {
-	return func(ops []*operation) queryParam {
-		return textArrayParam(len(ops), func(i int) []byte {
+	return func(ops []*operation) dbconn.Param {
+		return dbconn.TextArray(len(ops), func(i int) []byte {
 			if v := value(ops[i]); v != "" {
 				return []byte(v)
 			}
@@ -202,9 +205,9 @@ func (r *resultWriter) execute(
 		return responses, nil
 	}
 	statement := actionStatements[ops[0].action]
-	args := []queryParam{
-		bigintArrayParam(len(ops), func(i int) int64 { return ops[i].job.ID }),
-		bigintArrayParam(len(ops), func(i int) int64 { return ops[i].job.Token }),
+	args := []dbconn.Param{
+		dbconn.BigintArray(len(ops), func(i int) int64 { return ops[i].job.ID }),
+		dbconn.BigintArray(len(ops), func(i int) int64 { return ops[i].job.Token }),
 	}
 	for _, column := range statement.columns {
 		args = append(args, column(ops))
@@ -212,7 +215,7 @@ func (r *resultWriter) execute(
 	if ops[0].action == actionProgress {
 		lockTimeout = min(lockTimeout, progressLockTimeout)
 	}
-	args = append(args, textParam(strconv.FormatInt(lockTimeout.Milliseconds(), 10)))
+	args = append(args, dbconn.Text(strconv.FormatInt(lockTimeout.Milliseconds(), 10)))
 	if ops[0].action == actionComplete {
 		waitID := r.takeInterrupt()
 		args = append(args, waitID.param())
@@ -227,9 +230,9 @@ func (r *resultWriter) execute(
 		statement.sql = fmt.Sprintf(`SELECT * FROM (%s) limited
 			WHERE (SELECT set_config('lock_timeout', $%d, true)) <> ''`, statement.sql, len(args))
 	}
-	err = r.conn.query(lockTimeout, statement.sql, args, func(row [][]byte) {
+	err = r.conn.Query(lockTimeout, statement.sql, args, func(row [][]byte) {
 		if ops[0].action != actionComplete {
-			i := int(decodeInt(row[0])) - 1
+			i := int(dbconn.DecodeInt(row[0])) - 1
 			responses[i] = operationResponse{status: string(row[1]), value: bytes.Clone(row[2])}
 		} else if row[1] != nil {
 			parseFailedStatuses(row[1], responses)
@@ -251,20 +254,20 @@ func parseFailedStatuses(list []byte, responses map[int]operationResponse) {
 }
 
 // resultsColumn encodes the jobs' results as a JSON array, or as NULL if no job has a result.
-func resultsColumn(ops []*operation) queryParam {
+func resultsColumn(ops []*operation) dbconn.Param {
 	var list []byte
 	for i, o := range ops {
 		if o.value != nil && list == nil {
 			list = []byte("[" + strings.Repeat("null,", i))
 		}
 		if list != nil {
-			list = append(append(list, coalesce(o.value, []byte("null"))...), ',')
+			list = append(append(list, pgjson.Coalesce(o.value, []byte("null"))...), ',')
 		}
 	}
 	if list != nil {
 		list[len(list)-1] = ']'
 	}
-	return queryParam{value: list}
+	return dbconn.Param{Value: list}
 }
 
 // coolDownOperation returns the cool-down to send before releasing the job, or nil if there is

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"jobq/internal/pgjson"
 )
 
 // outcomeError is an error that a handler returns to choose its job's outcome, such as Snooze.
@@ -181,5 +183,5 @@ func isOutcome(err error) bool { return errors.As(err, new(outcomeError)) }
 
 // decodeValue decodes an application's value. Its UnmarshalJSON method may choose an outcome.
 func decodeValue(root string, text []byte, target any) error {
-	return decodeJSON(root, text, target, isOutcome)
+	return pgjson.Decode(root, text, target, isOutcome)
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"jobq/internal/pgjson"
 )
 
 // PerformOption configures [Perform]. A [Signals] map is also a PerformOption.
@@ -59,7 +61,7 @@ func LastCheckpoint[T any](target *T) PerformOption {
 func Perform[T any](
 	ctx context.Context, w *Worker, definition Definition[T], payload T, options ...PerformOption,
 ) (json.RawMessage, error) {
-	value, err := encodePayload(payload)
+	value, err := pgjson.EncodePayload(payload)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +86,7 @@ func performRaw(
 	job := &Job{
 		Queue: queue, Name: name, Attempt: 1, MaxAttempts: 1,
 		Priority: defaultPriority, EnqueuedAt: time.Now(),
-		payload: asStored(payload), isChild: p.isChild, logger: w.config.log,
+		payload: pgjson.AsStored(payload), isChild: p.isChild, logger: w.config.log,
 		lifecycle: lifecycle{mu: &sync.Mutex{}, ctx: ctx, attemptLimit: 1},
 	}
 	store := &testStore{job: job, worker: w, signals: p.signals}

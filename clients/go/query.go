@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+
+	"jobq/internal/errtext"
 )
 
 // jsonScanner is a scan target that decodes a text column as JSON. Queries return lists this way,
@@ -50,7 +52,7 @@ func queryIfQueueExists(
 	if errors.Is(err, sql.ErrNoRows) {
 		return false, nil
 	}
-	return err == nil, withHint(err)
+	return err == nil, errtext.WithHint(err)
 }
 
 // queryCreatingQueue is like queryIfQueueExists, but creates a missing queue first.

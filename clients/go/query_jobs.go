@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"jobq/internal/errtext"
 )
 
 const (
@@ -97,7 +99,7 @@ func QueryJobs(ctx context.Context, db DB, query JobQuery) (page JobQueryResult,
 	for _, job := range page.Jobs {
 		job.splitResult()
 	}
-	return page, withHint(err)
+	return page, errtext.WithHint(err)
 }
 
 func (q JobQuery) validate() error {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"jobq/internal/dbconn"
 )
 
 const (
@@ -28,7 +30,7 @@ func Version(version string) WorkerOption { return func(s *workerConfig) { s.ver
 type workerReporter struct {
 	*workerConfig
 	slots *slotManager
-	conn  *connection
+	conn  *dbconn.Conn
 
 	startedAt time.Time
 	sentAt    time.Time
@@ -50,16 +52,16 @@ func (r *workerReporter) sendStopped() { r.send(true) }
 // problem.
 func (r *workerReporter) send(stopped bool) {
 	names, slots := r.slots.list()
-	args := []queryParam{
-		textParam(r.name),
-		textArrayParam(len(names), func(i int) []byte { return []byte(names[i]) }),
-		textParam(intArray(slots)),
-		textParam("Go " + libraryVersion),
-		textParam(r.version),
-		textParam(formatInterval(time.Since(r.startedAt))),
-		textParam(fmt.Sprint(stopped)),
+	args := []dbconn.Param{
+		dbconn.Text(r.name),
+		dbconn.TextArray(len(names), func(i int) []byte { return []byte(names[i]) }),
+		dbconn.Text(intArray(slots)),
+		dbconn.Text("Go " + libraryVersion),
+		dbconn.Text(r.version),
+		dbconn.Text(formatInterval(time.Since(r.startedAt))),
+		dbconn.Text(fmt.Sprint(stopped)),
 	}
-	_ = r.conn.query(0, reportWorkerSQL, args, nil)
+	_ = r.conn.Query(0, reportWorkerSQL, args, nil)
 }
 
 const maxLoggedQueues = 10

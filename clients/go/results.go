@@ -8,6 +8,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"jobq/internal/dbconn"
+	"jobq/internal/errtext"
 )
 
 const (
@@ -26,7 +29,7 @@ type resultWriter struct {
 	leases *leaseTracker
 
 	// Only used by the loop.
-	conn      *connection
+	conn      *dbconn.Conn
 	postponed *postponedOperations
 	// When the jobs that we last released for lack of a handler become ready again.
 	unhandledRetryAt time.Time
@@ -73,7 +76,7 @@ func (r *resultWriter) drain() (hasWork bool) {
 // run is the results loop. Operations that arrive during one round are sent in the next, so latency
 // is low under light load, and batches grow under heavy load.
 func (r *resultWriter) run() {
-	defer r.conn.shutDown()
+	defer r.conn.ShutDown()
 	for released := false; ; {
 		r.mu.Lock()
 		if released && r.postponed.isEmpty() && len(r.pending) == 0 {
@@ -156,24 +159,24 @@ func (r *resultWriter) releaseRunning(jobs []*jobRun, lockTimeout string) {
 	if len(jobs) == 0 {
 		return
 	}
-	err := r.conn.query(0, `SELECT set_config('lock_timeout', $4, true), (SELECT count(*)
+	err := r.conn.Query(0, `SELECT set_config('lock_timeout', $4, true), (SELECT count(*)
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) x(j, t, d), jobq.release_many(ARRAY[j],
 			ARRAY[t], d::interval, 'the worker shut down while the handler was still running'))`,
-		[]queryParam{
-			bigintArrayParam(len(jobs), func(i int) int64 { return jobs[i].ID }),
-			bigintArrayParam(len(jobs), func(i int) int64 { return jobs[i].Token }),
-			textArrayParam(len(jobs), func(i int) []byte {
+		[]dbconn.Param{
+			dbconn.BigintArray(len(jobs), func(i int) int64 { return jobs[i].ID }),
+			dbconn.BigintArray(len(jobs), func(i int) int64 { return jobs[i].Token }),
+			dbconn.TextArray(len(jobs), func(i int) []byte {
 				return []byte(formatInterval(jobs[i].leaseDuration))
 			}),
-			{value: []byte(lockTimeout)},
+			dbconn.Text(lockTimeout),
 		}, nil)
-	if sqlState(err) != "" && len(jobs) > 1 {
+	if errtext.SQLState(err) != "" && len(jobs) > 1 {
 		for i := range jobs {
 			r.releaseRunning(jobs[i:i+1], "1ms")
 		}
 	} else if err != nil {
 		r.log.Error(fmt.Sprintf("could not release %d jobs, so they stay active until their "+
-			"leases expire: %s", len(jobs), describeError(err)))
+			"leases expire: %s", len(jobs), errtext.Describe(err)))
 	}
 }
 
@@ -191,7 +194,7 @@ func (r *resultWriter) sendBatch(ops []*operation, lockTimeout time.Duration) {
 			return err
 		})
 		if err != nil {
-			if err != errStopped {
+			if err != dbconn.ErrStopped {
 				r.recoverBatch(ops, err, lockTimeout)
 			}
 			return
@@ -202,16 +205,16 @@ func (r *resultWriter) sendBatch(ops []*operation, lockTimeout time.Duration) {
 }
 
 // retryWhileUnavailable calls send until it succeeds or the server rejects it. It returns
-// errStopped if the worker exits first.
+// dbconn.ErrStopped if the worker exits first.
 func (r *resultWriter) retryWhileUnavailable(send func() error) error {
 	for {
 		err := send()
-		if err == nil || err == errStopped || classifyError(err) != classUnavailable {
+		if err == nil || err == dbconn.ErrStopped || dbconn.Classify(err) != dbconn.Unavailable {
 			return err
 		}
-		if sqlState(err) != "" { // other errors force a reconnect, which does its own backoff
-			if _ = r.conn.recordFailure(err); !r.conn.waitBackoff() {
-				return errStopped
+		if errtext.SQLState(err) != "" { // other errors force a reconnect, which does its own backoff
+			if _ = r.conn.RecordFailure(err); !r.conn.WaitBackoff() {
+				return dbconn.ErrStopped
 			}
 		}
 	}
@@ -220,9 +223,9 @@ func (r *resultWriter) retryWhileUnavailable(send func() error) error {
 // recoverBatch bisects a failed batch to isolate the offending operation, which it then postpones,
 // repairs or drops.
 func (r *resultWriter) recoverBatch(ops []*operation, err error, lockTimeout time.Duration) {
-	r.conn.recordSuccess()
-	class := classifyError(err)
-	if class == classLocked {
+	r.conn.RecordSuccess()
+	class := dbconn.Classify(err)
+	if class == dbconn.Locked {
 		r.postponed.recordLockConflict()
 		lockTimeout = minLockTimeout
 	}
@@ -237,7 +240,7 @@ func (r *resultWriter) recoverBatch(ops []*operation, err error, lockTimeout tim
 	case o.action == actionComplete && o.value != nil:
 		o.replaceResult(r.log, rejectedByServer(err))
 		r.sendBatch(ops, lockTimeout)
-	case strings.HasPrefix(sqlState(err), "22") && o.repair(err):
+	case strings.HasPrefix(errtext.SQLState(err), "22") && o.repair(err):
 		r.sendBatch(ops, lockTimeout)
 	default:
 		r.mu.Lock()
@@ -246,12 +249,12 @@ func (r *resultWriter) recoverBatch(ops []*operation, err error, lockTimeout tim
 	}
 }
 
-func (o *operation) shouldRetry(class errorClass) bool {
+func (o *operation) shouldRetry(class dbconn.ErrorClass) bool {
 	if o.action == actionProgress {
 		return false
 	}
-	if class != classTransient {
-		return class == classLocked
+	if class != dbconn.Transient {
+		return class == dbconn.Locked
 	}
 	o.transientFailures++
 	return o.action.isOutcome() || o.transientFailures < maxTransientFailures
@@ -274,9 +277,9 @@ func (o *operation) repair(rejection error) bool {
 	case o.action != actionFail && o.action != actionRelease:
 		return false
 	case ascii.String() != o.text:
-		o.text = joinTruncated(ascii.String())
+		o.text = errtext.Join(ascii.String())
 	case o.delay != "":
-		o.action, o.text, o.delay = actionFail, joinTruncated(describeError(rejection), o.text), ""
+		o.action, o.text, o.delay = actionFail, errtext.Join(errtext.Describe(rejection), o.text), ""
 	default:
 		return false
 	}
@@ -321,7 +324,7 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 		return
 	case o.action == actionCoolDown:
 		if resp.err != nil {
-			o.job.log(r.log.Error, "could not start its cool-down: "+describeError(resp.err))
+			o.job.log(r.log.Error, "could not start its cool-down: "+errtext.Describe(resp.err))
 		}
 		if o.text == "" {
 			o.job.slots.pendingCoolDowns--
@@ -329,7 +332,7 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 		return
 	case resp.err != nil:
 		o.job.log(r.log.Error,
-			"finished, but its outcome was not recorded: "+describeError(resp.err))
+			"finished, but its outcome was not recorded: "+errtext.Describe(resp.err))
 	case resp.status == statusLost && o.action == actionFail && o.job.outcome == RunTimeout:
 		// The server has recorded the timeout itself.
 	case o.action == actionRelease && o.job.outcome == RunReleased && !o.job.presumedLost:
@@ -350,6 +353,6 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 func (o *operation) replaceResult(log Logger, cause dropCause) {
 	var err error
 	if o.value, err = o.job.replaceResult(log, o.value, cause); err != nil {
-		o.action, o.text, o.final = actionFail, errorText(err), true
+		o.action, o.text, o.final = actionFail, errtext.Format(err), true
 	}
 }

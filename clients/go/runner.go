@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 const (
@@ -228,12 +230,12 @@ func (r *jobRunner) prepareOutcome(job *jobRun, result []byte, err error) {
 	requested, isExplicit := asOutcome(err)
 	switch {
 	case job.fatalError() != nil:
-		op.text, op.final = errorText(job.fatalError()), true
+		op.text, op.final = errtext.Format(job.fatalError()), true
 		r.logFailure(job, "err", job.fatalError())
 	case job.outcome == RunCompleted:
 		op.action, op.value = actionComplete, result
 	case job.outcome == RunSnoozed:
-		op.action, op.text, op.delay = actionRelease, errorText(err), requested.delay
+		op.action, op.text, op.delay = actionRelease, errtext.Format(err), requested.delay
 		if o := requested.coolDownOperation(job); o != nil {
 			if r.results.add(o); o.text == "" {
 				job.slots.pendingCoolDowns++

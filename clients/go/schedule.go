@@ -5,6 +5,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
 )
 
 var schedulableOptions = map[string]bool{
@@ -56,7 +59,7 @@ func (d Definition[T]) declareIfUnnamed(payload T, options optionFunc) (undo fun
 	if _, hasName := a.args["name"]; hasName {
 		return func() {}, nil
 	}
-	text, err := encodePayload(payload)
+	text, err := pgjson.EncodePayload(payload)
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +91,7 @@ func (a *sqlCall) schedule(ctx context.Context, db DB, queue string) error {
 		switch err := db.QueryRow(ctx, lookup, jobName).Scan(&current); {
 		case errors.Is(err, sql.ErrNoRows):
 		case err != nil:
-			return withHint(err)
+			return errtext.WithHint(err)
 		case current != queue:
 			return fmt.Errorf("jobq: schedule %q already exists in queue %q. To schedule this job "+
 				"in queue %q as well, give each schedule a distinct name. To move the existing "+

@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"sync"
+
+	"jobq/internal/pgjson"
 )
 
 type scheduleDeclaration struct {
@@ -58,5 +60,5 @@ func (a *sqlCall) scheduleContents(queue string, payload json.RawMessage) string
 	contents["queue"], contents["payload"] = queue, payload
 	delete(contents, "on_conflict")
 	text, _ := json.Marshal(contents) // invalid headers fail the call later
-	return string(asStored(text))
+	return string(pgjson.AsStored(text))
 }

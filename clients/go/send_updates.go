@@ -1,6 +1,11 @@
 package jobq
 
-import "time"
+import (
+	"time"
+
+	"jobq/internal/dbconn"
+	"jobq/internal/errtext"
+)
 
 // scheduleFlush adds the job to the next periodic flush. Timers are aligned to flushInterval, so
 // that updates from all jobs are batched into one statement. The caller must hold mu.
@@ -86,8 +91,8 @@ func (r *resultWriter) recoverUpdate(o *operation, err error) {
 	o.job.updates.confirm(o) // it would fail the handler's transaction, too
 	r.mu.Unlock()
 	switch {
-	case sqlState(err) == "JQ001": // lost lease, which the heartbeat or outcome will report
-	case classifyError(err) == classRejected &&
+	case errtext.SQLState(err) == "JQ001": // lost lease, which the heartbeat or outcome will report
+	case dbconn.Classify(err) == dbconn.Rejected &&
 		(len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
 		half := max(len(o.lines)/2, 1)
 		first := &operation{job: o.job, action: actionUpdate, lines: o.lines[:half],
@@ -96,8 +101,8 @@ func (r *resultWriter) recoverUpdate(o *operation, err error) {
 		o.lines = o.lines[half:]
 		r.sendBatch([]*operation{o}, minLockTimeout)
 	case len(o.lines) > 0:
-		o.job.log(r.log.Error, "could not store some log lines: "+describeError(err))
+		o.job.log(r.log.Error, "could not store some log lines: "+errtext.Describe(err))
 	default:
-		o.job.log(r.log.Error, "could not store its cost: "+describeError(err))
+		o.job.log(r.log.Error, "could not store its cost: "+errtext.Describe(err))
 	}
 }

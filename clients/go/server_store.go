@@ -8,6 +8,8 @@ import (
 	"encoding/json"
 	"strings"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 // serverStore is the jobStore of a claimed job. With one pointer as its only field, it fits in an
@@ -87,7 +89,7 @@ func (s serverStore) execute(tx *jobTransaction, request *operation, query strin
 		j.abort(AbortCancelled)
 	case request.action == actionStep && j.isOver() && j.outcome == RunCompleted && tx == nil:
 		return resp, nil // the step has outlived its job, so no replay will need its result
-	case sqlState(err) == "JQ001":
+	case errtext.SQLState(err) == "JQ001":
 		if err = ErrLost; tx == nil {
 			j.writer.onLeaseLost(j)
 		}
@@ -96,7 +98,7 @@ func (s serverStore) execute(tx *jobTransaction, request *operation, query strin
 			err = reason
 		}
 	}
-	return resp, withHint(err)
+	return resp, errtext.WithHint(err)
 }
 
 // executeIn writes the job's buffered updates and runs query in a transaction. The query takes the
@@ -148,7 +150,7 @@ func (s serverStore) onSaved(tx *jobTransaction, name string) {
 // isPermanent reports whether the server rejected a step for a reason that a retry cannot fix:
 // invalid data, a PostgreSQL limit, too many steps or an oversized result.
 func isPermanent(err error) bool {
-	state := sqlState(err)
+	state := errtext.SQLState(err)
 	return strings.HasPrefix(state, "22") || strings.HasPrefix(state, "54") ||
 		state == "JQ003" || state == "JQ004"
 }

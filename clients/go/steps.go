@@ -5,6 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
 )
 
 // Step runs a workflow step and saves its result, so that later runs of the job skip it.
@@ -100,7 +103,7 @@ func callStep[T any](
 ) (result T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = panicError(p)
+			err = errtext.FromPanic(p)
 		}
 	}()
 	if result, err = outcomeResultToError(do(ctx)); err != nil {
@@ -114,11 +117,11 @@ func callStep[T any](
 func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = panicError(p)
+			err = errtext.FromPanic(p)
 		}
 	}()
-	if value, err = encodeAs("result", result, reflect.TypeFor[T]()); err == nil {
-		err = decodeValue("result", asStored(value), &decoded)
+	if value, err = pgjson.EncodeAs("result", result, reflect.TypeFor[T]()); err == nil {
+		err = decodeValue("result", pgjson.AsStored(value), &decoded)
 	}
 	return value, decoded, err
 }

@@ -6,6 +6,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"jobq/internal/chans"
 )
 
 // A second SIGINT within sigintDebounce is treated as the same Ctrl-C, forwarded by a parent
@@ -62,21 +64,21 @@ func (w *Worker) shutDown(claimerDone, writerDone <-chan struct{}) error {
 			job.abort(AbortStop)
 		}
 		w.mu.Unlock()
-		waitFor(idle, 3*time.Second, nil)
+		chans.Wait(idle, 3*time.Second, nil)
 	}
 	// The jobs of an unresolved claim would count a crash if we exited now.
 	resolved := runInBackground(w.claimer.waitUntilResolved)
-	if !waitFor(resolved, time.Second, nil) {
+	if !chans.Wait(resolved, time.Second, nil) {
 		w.state.waitWithinGrace(resolved)
 	}
 	// Jobs run again if their outcomes aren't recorded, so use any remaining grace period to send
 	// them. An interrupt alone is not worth waiting for.
-	if hasWork := w.results.drain(); hasWork && !waitFor(writerDone, 5*time.Second, nil) {
+	if hasWork := w.results.drain(); hasWork && !chans.Wait(writerDone, 5*time.Second, nil) {
 		w.state.waitWithinGrace(writerDone)
 	}
 	w.claimer.abandonIdleWait()
 	close(w.state.closed)
-	waitFor(claimerDone, time.Second, nil)
+	chans.Wait(claimerDone, time.Second, nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for job := range w.leases.all() {

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"jobq/internal/chans"
+	"jobq/internal/errtext"
 )
 
 // Event is a queue event from [Subscribe]. Fields that do not apply to the event are zero.
@@ -88,7 +91,7 @@ func Subscribe(
 			FROM jobq.events($1::text::bigint, $2, $3::text::int)`,
 			fmt.Sprint(s.position), queue, fmt.Sprint(maxEvents)).Scan(&s.position, &rows)
 		if err != nil {
-			return nil, withHint(err)
+			return nil, errtext.WithHint(err)
 		}
 	}
 	return s, nil
@@ -103,7 +106,7 @@ func checkEventsEnabled(ctx context.Context, db DB, queue string, events []Event
 	if errors.Is(err, sql.ErrNoRows) {
 		return queueNotFoundError(queue)
 	} else if err != nil {
-		return withHint(err)
+		return errtext.WithHint(err)
 	}
 	notEnabledError := func(what, remedy string) error {
 		return fmt.Errorf("jobq: queue %q does not report %s: its owner can enable reporting with "+
@@ -146,7 +149,7 @@ func (s *Subscription) Next(ctx context.Context) (Event, error) {
 				return event, nil
 			}
 		}
-		if waitFor(ctx.Done(), time.Until(s.nextPollAt), nil) {
+		if chans.Wait(ctx.Done(), time.Until(s.nextPollAt), nil) {
 			break
 		}
 		if err := s.read(ctx); errors.Is(err, errOutage) {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"jobq/internal/pgjson"
 )
 
 // testStore is the jobStore for Perform. It has no earlier runs, and stores nothing.
@@ -42,8 +44,8 @@ func (s *testStore) suspend(_ string, names []string, timeout time.Duration) (wa
 			if payload, known := signals[name]; payload == nil {
 				isDue = isDue || known
 			} else if _, isRead := s.readSignals.LoadOrStore([2]any{i, name}, true); !isRead {
-				text, err := encodeValue("", map[string]any{"name": name, "payload": payload})
-				return waitResult{Payload: asStored(text)}, err
+				text, err := pgjson.Encode("", map[string]any{"name": name, "payload": payload})
+				return waitResult{Payload: pgjson.AsStored(text)}, err
 			}
 		}
 	}
@@ -80,7 +82,7 @@ func (s *testStore) runChildren(
 		if err == nil {
 			child.Result, err = performRaw(ctx, s.worker, jobs.queue, jobs.name, payload, asChild)
 		}
-		child.Result = asStored(coalesce(child.Result, []byte("null")))
+		child.Result = pgjson.AsStored(pgjson.Coalesce(child.Result, []byte("null")))
 		if errors.Is(err, ErrSuspended) {
 			return nil, s.job.checkSuspended(statusSuspended)
 		} else if err != nil {

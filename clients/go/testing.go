@@ -9,6 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"jobq/internal/dbconn"
+	"jobq/internal/errtext"
+
 	"github.com/jackc/pgx/v5"
 )
 
@@ -56,7 +59,7 @@ func (f errorCapturingLogger) Warn(message string, args ...any) {
 // jobs are still running after 60 seconds.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	names, _ := w.slots.list()
-	config, err := connConfig(ctx, w.config.configSource, w.config.name)
+	config, err := dbconn.Config(ctx, w.config.configSource, w.config.name)
 	if err != nil {
 		return err
 	}
@@ -85,7 +88,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	const createQueuesSQL = `SELECT jobq.create_queue(q, on_conflict => 'keep')
 		FROM unnest($1::text[]) q WHERE q NOT LIKE '%*' AND jobq._can_create_queue(q)`
 	if _, err := conn.Exec(ctx, createQueuesSQL, names); err != nil {
-		return withHint(err)
+		return errtext.WithHint(err)
 	}
 	var until *time.Time
 	if ahead != 0 {
@@ -96,7 +99,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	}
 	for idle, deadline := false, time.Now().Add(time.Minute); !idle; {
 		if idle, err = waitIdle(ctx, conn, names, until); err != nil {
-			return withHint(err)
+			return errtext.WithHint(err)
 		}
 		health := clone.Health()
 		if health.Stopping {

@@ -5,6 +5,9 @@ import (
 	"database/sql"
 	"errors"
 
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -107,16 +110,16 @@ func (j *jobRun) completeInTransaction(ctx context.Context, db DB, result []byte
 		}
 		result, err = j.replaceResult(j.logger, result, *refusal)
 	}
-	if sqlState(err) == "JQ001" {
+	if errtext.SQLState(err) == "JQ001" {
 		return ErrLost
 	}
-	return withHint(err)
+	return errtext.WithHint(err)
 }
 
 // tryToComplete returns a cause if the server refuses the result. The transaction stays usable.
 func (j *jobRun) tryToComplete(ctx context.Context, db DB, result []byte) (*dropCause, error) {
 	hasSavepoint := false
-	if mayBeRejected(result) {
+	if pgjson.MayBeRejected(result) {
 		hasSavepoint = errors.Is(db.QueryRow(ctx, "SAVEPOINT jobq_result").Scan(), sql.ErrNoRows)
 	}
 	var fits string
@@ -153,5 +156,5 @@ func isTxClosedError(ctx context.Context, err error) bool {
 // through the driver or in SQL. It probes with SAVEPOINT, which fails outside a transaction.
 func txHasEnded(ctx context.Context, db DB) bool {
 	err := db.QueryRow(ctx, "SAVEPOINT jobq").Scan()
-	return isTxClosedError(ctx, err) || sqlState(err) == "25P01"
+	return isTxClosedError(ctx, err) || errtext.SQLState(err) == "25P01"
 }

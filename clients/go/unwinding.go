@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"slices"
 	"time"
+
+	"jobq/internal/errtext"
 )
 
 const (
@@ -21,7 +23,7 @@ const (
 func leafErrors(err error) (leaves []error) {
 	retry, isRetryIn := err.(*RetryInError)
 	if !isRefusal(err) && !is[*restoredError](err) && (!isRetryIn || isRunEnded(retry.Err)) {
-		for _, cause := range directCauses(err) {
+		for _, cause := range errtext.DirectCauses(err) {
 			leaves = append(leaves, leafErrors(cause)...)
 		}
 	}
@@ -83,7 +85,7 @@ func ensureUnwrappable(err error) (safe error) {
 	defer func() {
 		if p := recover(); p != nil {
 			safe = fmt.Errorf("the handler returned a %T that cannot be unwrapped (%v): %s",
-				err, p, errorText(err))
+				err, p, errtext.Format(err))
 		}
 	}()
 	_ = errors.Is(err, errNotStarted) // never matches, so this unwraps the whole chain

@@ -4,6 +4,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
 )
 
 // Progress reports the job's progress as any JSON value, for [GetJob] and the dashboard.
@@ -51,11 +54,11 @@ func (j *Job) SetCost(cost int) error {
 func (j *Job) encodeReport(what string, value any) ([]byte, error) {
 	switch v := value.(type) {
 	case error:
-		return json.Marshal(errorText(v))
+		return json.Marshal(errtext.Format(v))
 	case string:
-		return json.Marshal(escapeUnstorable(v))
+		return json.Marshal(pgjson.Escape(v))
 	}
-	text, problem := encodeValue("value", value)
+	text, problem := pgjson.Encode("value", value)
 	if problem == nil {
 		return text, nil
 	}
@@ -66,5 +69,5 @@ func (j *Job) encodeReport(what string, value any) ([]byte, error) {
 	if !j.warnedAboutReport.Swap(true) {
 		j.log(j.logger.Warn, "has a "+what+" that is not stored in full: "+problem.Error())
 	}
-	return escapeUnstorableJSON(text), nil
+	return pgjson.EscapeJSON(text), nil
 }

@@ -1,6 +1,10 @@
 package jobq
 
-import "time"
+import (
+	"time"
+
+	"jobq/internal/chans"
+)
 
 // claimWakeup lets the other components wake the claim loop without depending on it. Except for
 // sleep, its methods require the worker's mutex.
@@ -16,7 +20,7 @@ func newWakeup(closed <-chan struct{}) *claimWakeup {
 }
 
 // sleep blocks until wake is called, the timeout expires or the worker exits.
-func (u *claimWakeup) sleep(timeout time.Duration) { waitFor(u.signal, timeout, u.closed) }
+func (u *claimWakeup) sleep(timeout time.Duration) { chans.Wait(u.signal, timeout, u.closed) }
 
 func (u *claimWakeup) wake() {
 	u.asleep = false

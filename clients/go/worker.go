@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 
+	"jobq/internal/dbconn"
+
 	"github.com/jackc/pgx/v5"
 )
 
@@ -37,7 +39,7 @@ type Worker struct {
 // [Worker.Run] or [Worker.RunUntilSignal] to connect and process jobs. The database role needs the
 // consume privilege on the queues.
 func NewWorker[D Database](database D, queues Queues, options ...WorkerOption) *Worker {
-	source, sourceErr := newConfigSource(database)
+	source, sourceErr := dbconn.NewConfigSource(database)
 	if sourceErr != nil {
 		sourceErr = fmt.Errorf("jobq: %w", sourceErr)
 	}
@@ -56,10 +58,10 @@ func buildWorker(s *workerConfig) *Worker {
 	w.slots = &slotManager{mu: mu, prefetch: s.prefetch}
 	w.leases = newLeaseTracker(s, mu, w.wakeup)
 	w.pools = &poolMonitor{workerConfig: s, mu: mu, state: w.state, slots: w.slots}
-	newConnection := func(purpose string) *connection {
-		return &connection{
-			source: s.configSource, worker: s.name, info: s.log.Info, warn: s.log.Warn,
-			purpose: purpose, closed: closed,
+	newConnection := func(purpose string) *dbconn.Conn {
+		return &dbconn.Conn{
+			Source: s.configSource, Worker: s.name, Info: s.log.Info, Warn: s.log.Warn,
+			Purpose: purpose, Closed: closed,
 		}
 	}
 	work := sync.NewCond(mu)
@@ -83,8 +85,8 @@ func buildWorker(s *workerConfig) *Worker {
 		conn: newConnection("fetching jobs"),
 	}
 	w.claimer.lostClaims = &lostClaims{workerConfig: s, mu: mu, conn: w.claimer.conn}
-	w.claimer.conn.onConnect = w.claimer.initSession
-	w.claimer.conn.isNeeded = w.leases.renewalBecameOverdue
+	w.claimer.conn.OnConnect = w.claimer.initSession
+	w.claimer.conn.IsNeeded = w.leases.renewalBecameOverdue
 	w.leases.releaseRest = w.runner.releaseRest
 	w.wakeup.onWake = w.claimer.interruptStaleWait
 	return w
@@ -128,12 +130,12 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 	select {
 	case err := <-connected:
 		if err != nil {
-			w.claimer.conn.close()
+			w.claimer.conn.Close()
 			return err
 		}
 	case <-w.state.stopRequested:
 		close(w.state.closed)
-		go func() { <-connected; w.claimer.conn.close() }()
+		go func() { <-connected; w.claimer.conn.Close() }()
 		return nil
 	}
 	logStartup(w.config.log, w.config.name, w.slots.concurrency())

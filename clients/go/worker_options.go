@@ -9,11 +9,13 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"jobq/internal/dbconn"
 )
 
 // workerConfig holds a worker's configuration. It is read-only once NewWorker has returned.
 type workerConfig struct {
-	configSource configFunc
+	configSource dbconn.ConfigFunc
 	name         string
 	version      string
 	log          Logger // doesn't block while the worker is running
@@ -26,7 +28,7 @@ type workerConfig struct {
 
 	prefetch        int
 	poll            bool
-	groups          queryParam // value of the Groups option; NULL selects all jobs
+	groups          dbconn.Param // value of the Groups option; NULL selects all jobs
 	sessionLiveness bool
 	endsBySQL       bool
 
@@ -35,7 +37,7 @@ type workerConfig struct {
 	maxMemory  int64 // 0 means no limit
 }
 
-func newWorkerConfig(source configFunc, options []WorkerOption) *workerConfig {
+func newWorkerConfig(source dbconn.ConfigFunc, options []WorkerOption) *workerConfig {
 	s := &workerConfig{
 		configSource:      source,
 		version:           os.Getenv("JOBQ_APP_VERSION"),
@@ -91,7 +93,7 @@ func Prefetch(jobs int) WorkerOption { return func(s *workerConfig) { s.prefetch
 
 // Groups restricts the worker to [GroupsBig] or [GroupsSmall]. By default, it runs both.
 func Groups(which GroupSize) WorkerOption {
-	return func(s *workerConfig) { s.groups = textParam(string(which)) }
+	return func(s *workerConfig) { s.groups = dbconn.Text(string(which)) }
 }
 
 // SessionLiveness lets other workers take over this worker's groups as soon as its connection
@@ -120,8 +122,8 @@ func (s *workerConfig) validate() error {
 	if s.prefetch < 0 {
 		return fmt.Errorf("jobq: prefetch must be a non-negative integer, not %d", s.prefetch)
 	}
-	size := GroupSize(s.groups.value)
-	if s.groups.value != nil && size != GroupsBig && size != GroupsSmall {
+	size := GroupSize(s.groups.Value)
+	if s.groups.Value != nil && size != GroupsBig && size != GroupsSmall {
 		return fmt.Errorf(`jobq: Groups must be "big" or "small", not %q`, size)
 	}
 	return nil

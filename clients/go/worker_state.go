@@ -4,6 +4,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"jobq/internal/chans"
 )
 
 // workerState tracks whether a worker is running, paused, stopping or has exited.
@@ -109,7 +111,7 @@ func (s *workerState) waitWithinGrace(done <-chan struct{}) bool {
 		if remaining <= 0 {
 			return false
 		}
-		if waitFor(done, remaining, s.grace.changed) {
+		if chans.Wait(done, remaining, s.grace.changed) {
 			return true
 		}
 	}

@@ -219,7 +219,7 @@ def set_go_module(module):
     edits = [
         ("*go.mod", rf"^(module |replace |require |\t){old}(?= |$|/test$)", rf"\g<1>{module}"),
         ("*.go *.md", rf'^(import |\t)(?:jobq )?"{old}"$', rf'\1jobq "{module}"'),
-        ("*.go", rf'(^\t"|\.Import\("){old}(?="\)|/test/)', rf"\g<1>{module}"),
+        ("*.go", rf'(^\t"|\.Import\("){old}(?="\)|/test/|/internal/)', rf"\g<1>{module}"),
         ("*.md", rf"^go get {old}(?= |$)", f"go get {module}"),
         ("*.sh", rf'(-replace="?|-require="?){old}(?=[=@])', rf"\g<1>{module}"),
     ]

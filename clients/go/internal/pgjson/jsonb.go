@@ -1,4 +1,4 @@
-package jobq
+package pgjson
 
 import (
 	"bytes"
@@ -12,10 +12,10 @@ import (
 	"strings"
 )
 
-// asStored returns valid JSON as the server would return it from a jsonb column, so that a job's
+// AsStored returns valid JSON as the server would return it from a jsonb column, so that a job's
 // first run sees exactly what a replay will see. Among other things, jsonb sorts keys, drops
 // duplicate keys, and has no exponents or negative zero.
-func asStored(text []byte) []byte {
+func AsStored(text []byte) []byte {
 	if !bytes.ContainsAny(text, `{[\-eE`) { // a scalar that jsonb leaves alone
 		return text
 	}

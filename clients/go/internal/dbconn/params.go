@@ -1,14 +1,14 @@
-package jobq
+package dbconn
 
 import "encoding/binary"
 
-// queryParam is a statement parameter in PostgreSQL's text or binary format.
-type queryParam struct {
-	value  []byte
-	format int16
+// Param is a statement parameter in PostgreSQL's text or binary format.
+type Param struct {
+	Value  []byte
+	Format int16
 }
 
-func textParam(s string) queryParam { return queryParam{value: []byte(s)} }
+func Text(s string) Param { return Param{Value: []byte(s)} }
 
 // arrayHeader returns the binary header for an array of n elements with the given type OID. The
 // buffer is preallocated for elements of size bytes each.
@@ -23,17 +23,17 @@ func arrayHeader(oid uint32, n, size int) []byte {
 	return b
 }
 
-// bigintArrayParam encodes n elements as a binary bigint[].
-func bigintArrayParam(n int, element func(i int) int64) queryParam {
+// BigintArray encodes n elements as a binary bigint[].
+func BigintArray(n int, element func(i int) int64) Param {
 	b := arrayHeader(20, n, 8)
 	for i := 0; i < n; i++ {
 		b = binary.BigEndian.AppendUint64(append(b, 0, 0, 0, 8), uint64(element(i)))
 	}
-	return queryParam{b, 1}
+	return Param{b, 1}
 }
 
-// textArrayParam encodes n elements as a binary text[]. A nil element becomes NULL.
-func textArrayParam(n int, element func(i int) []byte) queryParam {
+// TextArray encodes n elements as a binary text[]. A nil element becomes NULL.
+func TextArray(n int, element func(i int) []byte) Param {
 	b := arrayHeader(25, n, 16)
 	for i := 0; i < n; i++ {
 		v := element(i)
@@ -43,11 +43,11 @@ func textArrayParam(n int, element func(i int) []byte) queryParam {
 		}
 		b = append(binary.BigEndian.AppendUint32(b, uint32(len(v))), v...)
 	}
-	return queryParam{b, 1}
+	return Param{b, 1}
 }
 
-// decodeInt decodes a binary int4 or int8. It returns 0 for NULL.
-func decodeInt(b []byte) int64 {
+// DecodeInt decodes a binary int4 or int8. It returns 0 for NULL.
+func DecodeInt(b []byte) int64 {
 	switch len(b) {
 	case 8:
 		return int64(binary.BigEndian.Uint64(b))

@@ -1,4 +1,4 @@
-package jobq
+package dbconn
 
 import (
 	"errors"
@@ -7,20 +7,20 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// errorClass determines whether and how a failed batch of operations is retried.
-type errorClass int
+// ErrorClass determines whether and how a failed batch of operations is retried.
+type ErrorClass int
 
 const (
 	// The server is temporarily unable to accept writes. Retry the same batch after a backoff.
-	classUnavailable errorClass = iota
+	Unavailable ErrorClass = iota
 	// Another transaction has locked one of the jobs. Postpone that job.
-	classLocked
+	Locked
 	// A deadlock, statement timeout or resource limit, possibly caused by one job or by the batch
 	// size. A retry may succeed, but must not hold up the other jobs.
-	classTransient
+	Transient
 	// The server will always reject one of the operations. This is the default, so that an
 	// unforeseen error cannot block the worker.
-	classRejected
+	Rejected
 )
 
 var (
@@ -28,18 +28,18 @@ var (
 	unavailableSQLStates = regexp.MustCompile("^(53|57|58)")
 )
 
-// classifyError classifies an error from connection.query.
-func classifyError(err error) errorClass {
+// Classify classifies an error from Conn.Query.
+func Classify(err error) ErrorClass {
 	var e *pgconn.PgError
 	switch {
 	case !errors.As(err, &e):
-		return classUnavailable
+		return Unavailable
 	case e.Code == "55P03":
-		return classLocked
+		return Locked
 	case transientSQLStates.MatchString(e.Code):
-		return classTransient
+		return Transient
 	case unavailableSQLStates.MatchString(e.Code):
-		return classUnavailable
+		return Unavailable
 	}
-	return classRejected
+	return Rejected
 }

@@ -1,4 +1,4 @@
-package jobq
+package pgjson
 
 // This file finds the data that encoding/json would omit or change without returning an error. It
 // visits a value in the same way as json.Marshal.

@@ -1,4 +1,4 @@
-package jobq
+package errtext
 
 import (
 	"errors"
@@ -23,9 +23,9 @@ var setupHints = map[string]string{
 		"Creating queues also requires EXECUTE on jobq.create_queue().",
 }
 
-// withHint wraps a database error to add DETAIL and HINT lines, which drivers leave out of the
+// WithHint wraps a database error to add DETAIL and HINT lines, which drivers leave out of the
 // message. It returns err itself if there is nothing to add.
-func withHint(err error) error {
+func WithHint(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -60,14 +60,14 @@ func setupHint(err error) string {
 	if errors.As(err, &network) && network.Op == "dial" || errors.As(err, new(*net.DNSError)) {
 		return connectionHint
 	}
-	return setupHints[sqlState(err)]
+	return setupHints[SQLState(err)]
 }
 
-// describeError returns an error's message for the log, including its detail and hint.
-func describeError(err error) string { return fmt.Sprint(withHint(err)) }
+// Describe returns an error's message for the log, including its detail and hint.
+func Describe(err error) string { return fmt.Sprint(WithHint(err)) }
 
-// sqlState returns the SQLSTATE of a server error from any driver, or "" for other errors.
-func sqlState(err error) string {
+// SQLState returns the SQLSTATE of a server error from any driver, or "" for other errors.
+func SQLState(err error) string {
 	var e interface{ SQLState() string }
 	if errors.As(err, &e) {
 		return e.SQLState()

@@ -1,4 +1,4 @@
-package jobq
+package dashboard
 
 import (
 	"cmp"
@@ -20,18 +20,18 @@ type httpError struct {
 }
 
 var (
-	errDashboardDenied = &httpError{status: 403, Code: "28000", Message: "Access denied.",
+	errDenied = &httpError{status: 403, Code: "28000", Message: "Access denied.",
 		Hint: "Sign in to the application as a user with access to this dashboard."}
-	errDashboardNotFound = &httpError{status: 404, Code: "42704",
+	errNotFound = &httpError{status: 404, Code: "42704",
 		Message: "The dashboard has no such page or function."}
-	errDashboardOutcomeUnknown = &httpError{status: 503, Code: "08007",
+	errOutcomeUnknown = &httpError{status: 503, Code: "08007",
 		Message: "The connection was lost. The change may or may not have been applied.",
 		Hint:    "Check whether it took effect before you try again."}
-	errDashboardTooLarge = requestError(413, "The request is larger than 1 MB.", "")
+	errTooLarge = requestError(413, "The request is larger than 1 MB.", "")
 )
 
-// dashboardSetupHints maps the SQLSTATE of a failed route lookup to a hint for the user.
-var dashboardSetupHints = map[string]string{
+// setupHints maps the SQLSTATE of a failed route lookup to a hint for the user.
+var setupHints = map[string]string{
 	"3F000": "Run CREATE EXTENSION jobq in this database.",
 	"42883": "Install or update the jobq extension in this database.",
 	"42501": "Give the application's role access to a queue with jobq.grant_queue().",
@@ -48,15 +48,15 @@ func (e *httpError) Error() string { return e.Message }
 func (e *httpError) response(method string) dashboardResponse {
 	if method == "POST" {
 		body, _ := json.Marshal(e)
-		return newDashboardResponse(e.status, "Content-Type", "application/json", body)
+		return newResponse(e.status, "Content-Type", "application/json", body)
 	}
 	body := []byte(e.Message + "\n" + e.Hint)
-	return newDashboardResponse(e.status, "Content-Type", "text/plain; charset=utf-8", body)
+	return newResponse(e.status, "Content-Type", "text/plain; charset=utf-8", body)
 }
 
-// newDashboardResponse builds an error or redirect response. The security headers are hard-coded
+// newResponse builds an error or redirect response. The security headers are hard-coded
 // because the database, which normally supplies them, may be unavailable.
-func newDashboardResponse(status int, header, value string, body []byte) dashboardResponse {
+func newResponse(status int, header, value string, body []byte) dashboardResponse {
 	return dashboardResponse{status, map[string]string{
 		"Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
 		"X-Content-Type-Options":  "nosniff",
@@ -66,7 +66,7 @@ func newDashboardResponse(status int, header, value string, body []byte) dashboa
 }
 
 // toHTTPError converts a transaction's error into an error that can be shown to the user.
-func (m *dashboardMount) toHTTPError(c *dashboardCall, err error) *httpError {
+func (m *Mount) toHTTPError(c *dashboardCall, err error) *httpError {
 	var httpErr *httpError
 	if errors.As(err, &httpErr) {
 		return httpErr
@@ -75,10 +75,10 @@ func (m *dashboardMount) toHTTPError(c *dashboardCall, err error) *httpError {
 	if !errors.As(err, &serverErr) || connectionErrorCode.MatchString(serverErr.SQLState()) {
 		// Connection errors can reveal host and role names, so log them instead of showing them.
 		if c.request.Context().Err() == nil {
-			m.warn("dashboard cannot reach the database", "err", err)
+			m.Warn("dashboard cannot reach the database", "err", err)
 		}
 		if c.auditArguments != "" {
-			return errDashboardOutcomeUnknown
+			return errOutcomeUnknown
 		}
 		return &httpError{status: 503, Code: "08006",
 			Message: "The database is busy or unreachable."}
@@ -86,12 +86,12 @@ func (m *dashboardMount) toHTTPError(c *dashboardCall, err error) *httpError {
 	e := &httpError{status: 500, Code: serverErr.SQLState(), Message: err.Error()}
 	if pg, ok := serverErr.(*pgconn.PgError); ok {
 		e.Message, e.Hint = pg.Message, pg.Hint
-		if !m.hidePayloads { // the detail may contain row data
+		if !m.HidePayloads { // the detail may contain row data
 			e.Detail = pg.Detail
 		}
 	}
 	if c.route.Protocol == 0 {
-		e.status, e.Hint = 503, cmp.Or(dashboardSetupHints[e.Code], e.Hint)
+		e.status, e.Hint = 503, cmp.Or(setupHints[e.Code], e.Hint)
 	}
 	for prefix, status := range c.route.Statuses {
 		if strings.HasPrefix(e.Code, prefix) {

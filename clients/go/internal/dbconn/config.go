@@ -1,4 +1,4 @@
-package jobq
+package dbconn
 
 import (
 	"context"
@@ -12,28 +12,28 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-type configFunc = func(context.Context) (*pgx.ConnConfig, error)
+type ConfigFunc = func(context.Context) (*pgx.ConnConfig, error)
 
-// newConfigSource converts a Database to a configFunc. A URL or fixed configuration is validated
+// NewConfigSource converts a Database to a ConfigFunc. A URL or fixed configuration is validated
 // immediately, because retrying could never fix it.
-func newConfigSource(database any) (source configFunc, err error) {
+func NewConfigSource(database any) (source ConfigFunc, err error) {
 	switch given := database.(type) {
 	case string:
 		source = func(context.Context) (*pgx.ConnConfig, error) { return pgx.ParseConfig(given) }
 	case *pgx.ConnConfig:
 		source = func(context.Context) (*pgx.ConnConfig, error) { return given, nil }
-	case configFunc:
+	case ConfigFunc:
 		if given != nil {
 			return given, nil
 		}
-		return newConfigSource((*pgx.ConnConfig)(nil))
+		return NewConfigSource((*pgx.ConnConfig)(nil))
 	}
 	_, err = loadConfig(context.Background(), source)
 	return source, err
 }
 
 // loadConfig calls source and returns a copy of the configuration, which the caller may modify.
-func loadConfig(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
+func loadConfig(ctx context.Context, source ConfigFunc) (*pgx.ConnConfig, error) {
 	config, err := source(ctx)
 	switch {
 	case err != nil && (strings.Contains(err.Error(), "failed to parse as URL") ||
@@ -50,9 +50,9 @@ func loadConfig(ctx context.Context, source configFunc) (*pgx.ConnConfig, error)
 	return config.Copy(), nil
 }
 
-// connConfig returns the configuration for one connection attempt, with the worker's defaults
+// Config returns the configuration for one connection attempt, with the worker's defaults
 // filled in for anything that the application has not set.
-func connConfig(ctx context.Context, source configFunc, worker string) (*pgx.ConnConfig, error) {
+func Config(ctx context.Context, source ConfigFunc, worker string) (*pgx.ConnConfig, error) {
 	config, err := loadConfig(ctx, source)
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func connConfig(ctx context.Context, source configFunc, worker string) (*pgx.Con
 	params["client_encoding"] = "UTF8"
 	config.RuntimeParams = params
 	if config.ConnectTimeout == 0 {
-		config.ConnectTimeout = connectTimeout
+		config.ConnectTimeout = ConnectTimeout
 	}
 	config.DialFunc = withKeepalive(config.DialFunc)
 	if config.ValidateConnect == nil && os.Getenv("PGTARGETSESSIONATTRS") == "" &&

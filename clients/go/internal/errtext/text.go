@@ -1,4 +1,5 @@
-package jobq
+// Package errtext formats errors for the job history, the log and the caller.
+package errtext
 
 import (
 	"errors"
@@ -17,11 +18,11 @@ const (
 	maxChainedErrors = 100  // guards against cycles in an error chain
 )
 
-// errorText formats an error for storage. It includes the message, any stack trace, and details
+// Format formats an error for storage. It includes the message, any stack trace, and details
 // from wrapped errors that the message omits. The result is valid text within the server's size
 // limit.
-func errorText(err error) string {
-	parts := prependSummary(summaryLine(errorMessage(err), rootCauses(err)), fmt.Sprintf("%+v", err))
+func Format(err error) string {
+	parts := prependSummary(summaryLine(Message(err), rootCauses(err)), fmt.Sprintf("%+v", err))
 	add := func(label, detail string) {
 		if !strings.Contains(strings.Join(parts, "\n"), detail) && len(parts) < 10 {
 			parts = append(parts, label+detail)
@@ -35,19 +36,19 @@ func errorText(err error) string {
 			add("", e.Detail)
 			add("", e.Hint)
 		}
-		causes = append(causes, directCauses(causes[i])...)
+		causes = append(causes, DirectCauses(causes[i])...)
 	}
-	return joinTruncated(parts...)
+	return Join(parts...)
 }
 
-// errorMessage returns an error's message, without the stack trace of a panic.
-func errorMessage(err error) string {
+// Message returns an error's message, without the stack trace of a panic.
+func Message(err error) string {
 	message, _, _ := strings.Cut(fmt.Sprint(err), "\ngoroutine ")
 	return message
 }
 
-// directCauses returns the errors that err wraps directly.
-func directCauses(err error) (causes []error) {
+// DirectCauses returns the errors that err wraps directly.
+func DirectCauses(err error) (causes []error) {
 	defer func() { _ = recover() }() // Unwrap can panic, for example on a nil pointer
 	switch e := err.(type) {
 	case interface{ Unwrap() error }:
@@ -60,23 +61,23 @@ func directCauses(err error) (causes []error) {
 
 // rootCauses returns the messages of the error's innermost causes, depth first.
 func rootCauses(err error) (roots []string) {
-	pending := directCauses(err)
+	pending := DirectCauses(err)
 	for i := 0; len(pending) > 0 && i < maxChainedErrors; i++ {
-		causes := directCauses(pending[0])
+		causes := DirectCauses(pending[0])
 		if len(causes) == 0 {
-			roots = append(roots, errorMessage(pending[0]))
+			roots = append(roots, Message(pending[0]))
 		}
 		pending = append(causes, pending[1:]...)
 	}
 	return roots
 }
 
-// joinTruncated is joinWithin for a job's error.
-func joinTruncated(parts ...string) string { return joinWithin(maxErrorBytes, parts...) }
+// Join is JoinWithin for a job's error.
+func Join(parts ...string) string { return JoinWithin(maxErrorBytes, parts...) }
 
-// joinWithin joins the parts with newlines. To fit in maxBytes, it cuts the middle out of the
+// JoinWithin joins the parts with newlines. To fit in maxBytes, it cuts the middle out of the
 // longest parts, so that one long part cannot crowd out the others.
-func joinWithin(maxBytes int, parts ...string) string {
+func JoinWithin(maxBytes int, parts ...string) string {
 	const marker = " [...] "
 	order := make([]int, len(parts))
 	for i, part := range parts {
@@ -94,15 +95,15 @@ func joinWithin(maxBytes int, parts ...string) string {
 	return strings.Join(parts, "\n")
 }
 
-func panicError(p any) error {
+func FromPanic(p any) error {
 	message := fmt.Sprint("panic: ", p)
 	err, _ := p.(error)
 	parts := prependSummary(summaryLine(message, rootCauses(err)), message)
-	return errors.New(joinTruncated(append(parts, string(debug.Stack()))...))
+	return errors.New(Join(append(parts, string(debug.Stack()))...))
 }
 
-// escapeRunes writes invalid UTF-8 and the matching characters as in a Go string literal.
-func escapeRunes(text string, matches func(rune) bool) string {
+// Escape writes invalid UTF-8 and the matching characters as in a Go string literal.
+func Escape(text string, matches func(rune) bool) string {
 	if utf8.ValidString(text) && !strings.ContainsFunc(text, matches) {
 		return text
 	}

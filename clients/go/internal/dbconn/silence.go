@@ -1,4 +1,4 @@
-package jobq
+package dbconn
 
 import (
 	"context"
@@ -6,6 +6,8 @@ import (
 	"net"
 	"sync/atomic"
 	"time"
+
+	"jobq/internal/chans"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -34,11 +36,11 @@ var (
 // It only gives up if the server is not working on the statement. Abandoning one that is merely
 // slow would leave its backend behind, and add to the server's load.
 //
-// It runs concurrently with query, and must not modify the connection's session or backoff.
-func (c *connection) watch(ctx context.Context, sentAt time.Time) *session {
+// It runs concurrently with Query, and must not modify the connection's session or backoff.
+func (c *Conn) watch(ctx context.Context, sentAt time.Time) *session {
 	confirmedAt, isLate := time.Now(), false
-	for delay := timeoutGrace; !waitFor(ctx.Done(), delay, c.closed); {
-		if waitFor(c.closed, 0, nil) || time.Since(confirmedAt) > unconfirmedTimeout {
+	for delay := timeoutGrace; !chans.Wait(ctx.Done(), delay, c.Closed); {
+		if chans.Wait(c.Closed, 0, nil) || time.Since(confirmedAt) > unconfirmedTimeout {
 			return nil
 		}
 		if delay = responseTimeout - c.activity.silence(); delay > 0 {
@@ -53,11 +55,11 @@ func (c *connection) watch(ctx context.Context, sentAt time.Time) *session {
 		switch {
 		case err != nil:
 			delay = maxBackoff
-		case !isRunning || c.isNeeded != nil && c.isNeeded(sentAt):
-			waitFor(ctx.Done(), timeoutGrace, nil)
+		case !isRunning || c.IsNeeded != nil && c.IsNeeded(sentAt):
+			chans.Wait(ctx.Done(), timeoutGrace, nil)
 			return spare
 		default:
-			closeSession(spare.pg)
+			closeSession(spare.PG)
 			c.reportProblem(errStillRunning)
 			confirmedAt, delay = time.Now(), responseTimeout
 		}
@@ -67,14 +69,14 @@ func (c *connection) watch(ctx context.Context, sentAt time.Time) *session {
 
 // askServer opens a spare session, and reports whether the connection's statement is running. The
 // caller must close the session.
-func (c *connection) askServer(ctx context.Context) (spare *session, isRunning bool, err error) {
+func (c *Conn) askServer(ctx context.Context) (spare *session, isRunning bool, err error) {
 	if spare, err = c.open(ctx); err != nil {
 		return nil, false, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	r := spare.pg.ExecParams(ctx, isRunningSQL, [][]byte{[]byte(c.tag)}, nil, nil, nil).Read()
-	if spare.pg.IsClosed() {
+	r := spare.PG.ExecParams(ctx, isRunningSQL, [][]byte{[]byte(c.tag)}, nil, nil, nil).Read()
+	if spare.PG.IsClosed() {
 		return nil, false, r.Err
 	}
 	return spare, len(r.Rows) > 0, nil

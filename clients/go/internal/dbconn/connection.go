@@ -1,4 +1,5 @@
-package jobq
+// Package dbconn provides a worker's connections, which detect outages and reconnect.
+package dbconn
 
 import (
 	"context"
@@ -12,34 +13,37 @@ import (
 	"sync/atomic"
 	"time"
 
+	"jobq/internal/chans"
+	"jobq/internal/errtext"
+
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// connection is one of a worker's two database connections, and reconnects automatically. Behind a
+// Conn is one of a worker's two database connections, and reconnects automatically. Behind a
 // pooler it uses no session settings or prepared statements, so it works with PgBouncer in
 // transaction mode.
-type connection struct {
-	source     configFunc
-	worker     string // the worker's name
-	info, warn func(message string, args ...any)
-	purpose    string                                     // identifies the connection in the log
-	closed     <-chan struct{}                            // closed when the worker exits
-	onConnect  func(pg *pgconn.PgConn, pooled bool) error // optional hook to set up a new session
+type Conn struct {
+	Source     ConfigFunc
+	Worker     string // the worker's name
+	Info, Warn func(message string, args ...any)
+	Purpose    string                                     // identifies the connection in the log
+	Closed     <-chan struct{}                            // closed when the worker exits
+	OnConnect  func(pg *pgconn.PgConn, pooled bool) error // optional hook to set up a new session
 
-	// isNeeded is an optional hook. It reports whether a late statement that was sent at this time
+	// IsNeeded is an optional hook. It reports whether a late statement that was sent at this time
 	// must make way for a heartbeat.
-	isNeeded func(sentAt time.Time) bool
+	IsNeeded func(sentAt time.Time) bool
 
-	session                 // pg is nil while we are not connected
+	session                 // PG is nil while we are not connected
 	spare     *session      // the replacement for a session that has gone silent
-	backoff   time.Duration // delay before the next attempt
+	Backoff   time.Duration // delay before the next attempt
 	mutex     sync.Mutex    // protects session, lastError and failedAt
 	lastError string        // why calls are failing; cleared on success
 	failedAt  time.Time     // time of the most recent failure
 
-	interrupted atomic.Bool // interrupt has closed the socket, so the next error is expected
+	interrupted atomic.Bool // Interrupt has closed the socket, so the next error is expected
 
-	sentAt             time.Time         // when the last statement was sent
+	SentAt             time.Time         // when the last statement was sent
 	hasWorked          bool              // a statement has succeeded since we last connected
 	poolerDetected     bool              // an error revealed a pooler that the PID check missed
 	preparedStatements map[string]string // maps SQL text to prepared statement name
@@ -47,26 +51,26 @@ type connection struct {
 
 // session is an open connection, and what we have found out about it.
 type session struct {
-	pg       *pgconn.PgConn
+	PG       *pgconn.PgConn
 	activity *activityClock
 	// Each statement starts with this comment. Unlike a PID, it identifies us behind a pooler too.
 	tag                string
-	behindPooler       bool // each transaction may run in a different server session
-	overridesIsolation bool // the default isolation is stricter than READ COMMITTED
+	BehindPooler       bool // each transaction may run in a different server session
+	OverridesIsolation bool // the default isolation is stricter than READ COMMITTED
 }
 
-const sqlStateQueryCanceled = "57014"
+const QueryCanceled = "57014"
 
 const (
 	minBackoff     = 50 * time.Millisecond
 	maxBackoff     = 500 * time.Millisecond
-	connectTimeout = 5 * time.Second // per host
+	ConnectTimeout = 5 * time.Second // per host
 )
 
 var (
-	errStopped             = errors.New("the worker has stopped")
-	errMayHaveCommitted    = errors.New("the statement may have committed")
-	errLivenessUnsupported = errors.New(
+	ErrStopped             = errors.New("the worker has stopped")
+	ErrMayHaveCommitted    = errors.New("the statement may have committed")
+	ErrLivenessUnsupported = errors.New(
 		"session liveness does not work behind a pooler, because the server cannot tell when " +
 			"the worker disconnects: connect directly, or turn off SessionLiveness")
 )
@@ -93,72 +97,72 @@ var sessionChangedSQLStates = regexp.MustCompile("^(26000|42P05)$")
 // mayHaveCommitted reports whether a statement that was sent may have committed despite this error.
 // The server's ordinary errors roll it back, but a connection can be closed after the commit.
 func mayHaveCommitted(err error) bool {
-	state := sqlState(err)
+	state := errtext.SQLState(err)
 	return state == "" || strings.HasPrefix(state, "08") || strings.HasPrefix(state, "57P")
 }
 
-// query runs a statement and calls onRow for each result row, with values in PostgreSQL's binary
+// Query runs a statement and calls onRow for each result row, with values in PostgreSQL's binary
 // format. wait is how long the statement may block by design. See watch for what happens if the
 // response is late.
 //
 // If the server rejects the statement, the error is a *pgconn.PgError. After any other error, the
-// connection is closed, and the error wraps errMayHaveCommitted if the statement's fate is unknown.
-func (c *connection) query(
-	wait time.Duration, sql string, args []queryParam, onRow func([][]byte),
+// connection is closed, and the error wraps ErrMayHaveCommitted if the statement's fate is unknown.
+func (c *Conn) Query(
+	wait time.Duration, sql string, args []Param, onRow func([][]byte),
 ) error {
-	if c.pg == nil {
-		if err := c.connect(); err != nil {
+	if c.PG == nil {
+		if err := c.Connect(); err != nil {
 			return err
 		}
 	}
 	values, formats := make([][]byte, len(args)), make([]int16, len(args))
 	for i, a := range args {
-		values[i], formats[i] = a.value, a.format
+		values[i], formats[i] = a.Value, a.Format
 	}
 	if onRow == nil {
 		onRow = func([][]byte) {}
 	}
 	run := c.runAutocommit
-	if c.overridesIsolation {
+	if c.OverridesIsolation {
 		run = c.runReadCommitted
 	}
-	lastSentAt := c.sentAt
+	lastSentAt := c.SentAt
 	err := c.runWatched(wait, func(ctx context.Context) error {
 		return run(ctx, sql, values, formats, onRow)
 	})
 	if err == nil {
 		c.hasWorked = true
-		c.recordSuccess()
+		c.RecordSuccess()
 		return nil
 	}
 	if c.interrupted.Swap(false) {
-		c.close()
-		return errStopped
+		c.Close()
+		return ErrStopped
 	}
 	timedOut := errors.Is(err, context.Canceled)
 	if timedOut {
 		err = errNoResponse
 	}
-	changed := sessionChangedSQLStates.MatchString(sqlState(err))
+	changed := sessionChangedSQLStates.MatchString(errtext.SQLState(err))
 	c.poolerDetected = c.poolerDetected || changed
-	if changed || c.pg.IsClosed() || requiresReconnect(sqlState(err), sql) {
-		c.close()
+	if changed || c.PG.IsClosed() || requiresReconnect(errtext.SQLState(err), sql) {
+		c.Close()
 		disconnected := mayHaveCommitted(err)
 		if disconnected && c.hasWorked && !timedOut {
 			// Proxies close idle connections, so it's only an outage if the retry fails too.
-			err = errors.New(describeError(err))
+			err = errors.New(errtext.Describe(err))
 		} else {
-			err = c.recordFailure(err)
+			err = c.RecordFailure(err)
 		}
-		if disconnected && c.sentAt.After(lastSentAt) {
-			return fmt.Errorf("%w%.0w", err, errMayHaveCommitted)
+		if disconnected && c.SentAt.After(lastSentAt) {
+			return fmt.Errorf("%w%.0w", err, ErrMayHaveCommitted)
 		}
 	}
 	return err
 }
 
 // runWatched calls run, and cancels its context if watch gives up on the response.
-func (c *connection) runWatched(wait time.Duration, run func(context.Context) error) error {
+func (c *Conn) runWatched(wait time.Duration, run func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	sentAt, watched := time.Now(), make(chan *session, 1)
@@ -171,17 +175,17 @@ func (c *connection) runWatched(wait time.Duration, run func(context.Context) er
 		return err
 	}
 	cancel()
-	if spare := <-watched; spare != nil && c.pg.IsClosed() {
+	if spare := <-watched; spare != nil && c.PG.IsClosed() {
 		c.spare = spare
 	} else if spare != nil { // the response came after all
-		closeSession(spare.pg)
+		closeSession(spare.PG)
 	}
-	c.backoff = max(c.backoff, minBackoff) // so that recordSuccess clears what watch has reported
+	c.Backoff = max(c.Backoff, minBackoff) // so that RecordSuccess clears what watch has reported
 	return err
 }
 
 // runAutocommit runs a statement in autocommit mode.
-func (c *connection) runAutocommit(
+func (c *Conn) runAutocommit(
 	ctx context.Context, sql string, values [][]byte, formats []int16, onRow func([][]byte),
 ) error {
 	r, err := c.send(ctx, sql, values, formats)
@@ -197,18 +201,18 @@ func (c *connection) runAutocommit(
 
 // runReadCommitted runs a statement in a READ COMMITTED transaction, in one round trip. Unlike SET,
 // this cannot leak to a pooler's other clients.
-func (c *connection) runReadCommitted(
+func (c *Conn) runReadCommitted(
 	ctx context.Context, sql string, values [][]byte, formats []int16, onRow func([][]byte),
 ) error {
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED", nil, nil, nil, nil)
 	batch.ExecParams(c.tag+sql, values, nil, formats, []int16{1})
 	batch.ExecParams(c.tag+"COMMIT", nil, nil, nil, nil)
-	c.sentAt = time.Now()
-	results, err := c.pg.ExecBatch(ctx, &batch).ReadAll()
+	c.SentAt = time.Now()
+	results, err := c.PG.ExecBatch(ctx, &batch).ReadAll()
 	if err != nil {
-		if c.pg.Exec(ctx, "ROLLBACK").Close() != nil {
-			_ = c.pg.Close(ctx)
+		if c.PG.Exec(ctx, "ROLLBACK").Close() != nil {
+			_ = c.PG.Close(ctx)
 		}
 		return err
 	}
@@ -223,52 +227,52 @@ func (c *connection) runReadCommitted(
 var statementsToPrepare = regexp.MustCompile(`^(SELECT jobq\._|CALL |SELECT \* FROM \()`)
 
 // send starts a statement. Frequently used statements are prepared, except behind a pooler.
-func (c *connection) send(ctx context.Context, sql string, values [][]byte,
+func (c *Conn) send(ctx context.Context, sql string, values [][]byte,
 	formats []int16) (*pgconn.ResultReader, error) {
-	if c.behindPooler || !statementsToPrepare.MatchString(sql) {
-		c.sentAt = time.Now()
-		return c.pg.ExecParams(ctx, c.tag+sql, values, nil, formats, []int16{1}), nil
+	if c.BehindPooler || !statementsToPrepare.MatchString(sql) {
+		c.SentAt = time.Now()
+		return c.PG.ExecParams(ctx, c.tag+sql, values, nil, formats, []int16{1}), nil
 	}
 	if c.preparedStatements[sql] == "" {
 		// Derive the name from the SQL, so that it refers to the same statement in every session.
 		name := fmt.Sprintf("jobq_%.8x", sha256.Sum256([]byte(sql)))
-		if _, err := c.pg.Prepare(ctx, name, c.tag+sql, nil); err != nil {
+		if _, err := c.PG.Prepare(ctx, name, c.tag+sql, nil); err != nil {
 			return nil, err
 		}
 		c.preparedStatements[sql] = name
 	}
-	c.sentAt = time.Now()
-	return c.pg.ExecPrepared(ctx, c.preparedStatements[sql], values, formats, []int16{1}), nil
+	c.SentAt = time.Now()
+	return c.PG.ExecPrepared(ctx, c.preparedStatements[sql], values, formats, []int16{1}), nil
 }
 
-// recordFailure increases the backoff, and reports the error. The returned error has no SQLSTATE,
+// RecordFailure increases the backoff, and reports the error. The returned error has no SQLSTATE,
 // so that callers don't mistake it for a rejected statement.
-func (c *connection) recordFailure(err error) error {
-	c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
-	if err != errLivenessUnsupported {
-		err = errors.New(describeError(err))
+func (c *Conn) RecordFailure(err error) error {
+	c.Backoff = min(max(2*c.Backoff, minBackoff), maxBackoff)
+	if err != ErrLivenessUnsupported {
+		err = errors.New(errtext.Describe(err))
 	}
 	c.reportProblem(err)
 	return err
 }
 
 // reportProblem makes the worker unhealthy, and logs the error unless it repeats the previous one.
-func (c *connection) reportProblem(err error) {
-	problem := fmt.Sprintf("database is unavailable for %s, retrying: %v", c.purpose, err)
+func (c *Conn) reportProblem(err error) {
+	problem := fmt.Sprintf("database is unavailable for %s, retrying: %v", c.Purpose, err)
 	if c.setLastError(problem) {
-		c.warn(problem)
+		c.Warn(problem)
 	}
 }
 
-// recordSuccess resets the backoff, and logs the recovery if calls had been failing.
-func (c *connection) recordSuccess() {
-	if c.backoff > 0 && c.setLastError("") {
-		c.info("database is available again for " + c.purpose)
+// RecordSuccess resets the backoff, and logs the recovery if calls had been failing.
+func (c *Conn) RecordSuccess() {
+	if c.Backoff > 0 && c.setLastError("") {
+		c.Info("database is available again for " + c.Purpose)
 	}
-	c.backoff = 0
+	c.Backoff = 0
 }
 
-func (c *connection) setLastError(problem string) (changed bool) {
+func (c *Conn) setLastError(problem string) (changed bool) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	changed, c.lastError = c.lastError != problem, problem
@@ -278,47 +282,47 @@ func (c *connection) setLastError(problem string) (changed bool) {
 	return changed
 }
 
-func (c *connection) failedWithin(d time.Duration) bool {
+func (c *Conn) FailedWithin(d time.Duration) bool {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	return time.Since(c.failedAt) < d
 }
 
-// currentError describes why calls are failing, or returns "" if they are not.
-func (c *connection) currentError() string {
+// CurrentError describes why calls are failing, or returns "" if they are not.
+func (c *Conn) CurrentError() string {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	return c.lastError
 }
 
-// waitBackoff sleeps for a time that grows with each consecutive failure. It returns false if the
-// worker has exited.
-func (c *connection) waitBackoff() bool {
-	return !waitFor(c.closed, c.backoff/2+rand.N(c.backoff/2+1), nil)
+// WaitBackoff sleeps for a time that grows with each consecutive failure. It returns false if the
+// Worker has exited.
+func (c *Conn) WaitBackoff() bool {
+	return !chans.Wait(c.Closed, c.Backoff/2+rand.N(c.Backoff/2+1), nil)
 }
 
-// connect adopts the spare session, or else waits out the backoff and opens a new one. It returns
-// errStopped if the worker has exited.
-func (c *connection) connect() (err error) {
+// Connect adopts the spare session, or else waits out the backoff and opens a new one. It returns
+// ErrStopped if the worker has exited.
+func (c *Conn) Connect() (err error) {
 	s := c.spare
 	if c.spare = nil; s == nil {
-		if !c.waitBackoff() {
-			return errStopped
+		if !c.WaitBackoff() {
+			return ErrStopped
 		}
 		if s, err = c.open(context.Background()); err != nil {
-			return c.recordFailure(err)
+			return c.RecordFailure(err)
 		}
 	}
-	s.behindPooler = s.behindPooler || c.poolerDetected
-	if c.onConnect != nil {
-		if err := c.onConnect(s.pg, s.behindPooler); err != nil {
-			closeSession(s.pg)
-			return c.recordFailure(err)
+	s.BehindPooler = s.BehindPooler || c.poolerDetected
+	if c.OnConnect != nil {
+		if err := c.OnConnect(s.PG, s.BehindPooler); err != nil {
+			closeSession(s.PG)
+			return c.RecordFailure(err)
 		}
 	}
-	if waitFor(c.closed, 0, nil) {
-		closeSession(s.pg)
-		return errStopped
+	if chans.Wait(c.Closed, 0, nil) {
+		closeSession(s.PG)
+		return ErrStopped
 	}
 	c.preparedStatements, c.hasWorked = map[string]string{}, false
 	c.mutex.Lock()
@@ -329,10 +333,10 @@ func (c *connection) connect() (err error) {
 
 // open tries each host once. It reloads the configuration on every call to pick up changes to the
 // password file.
-func (c *connection) open(ctx context.Context) (*session, error) {
+func (c *Conn) open(ctx context.Context) (*session, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	config, err := connConfig(ctx, c.source, c.worker)
+	config, err := Config(ctx, c.Source, c.Worker)
 	if err != nil {
 		return nil, err
 	}
@@ -341,30 +345,30 @@ func (c *connection) open(ctx context.Context) (*session, error) {
 		tag:      fmt.Sprintf("/* %012x */ ", rand.Uint64N(1<<48)),
 	}
 	config.DialFunc = withoutCancelRequests(s.activity.observe(config.DialFunc))
-	s.pg, err = pgconn.ConnectConfig(context.WithValue(ctx, connectingKey{}, true), &config.Config)
+	s.PG, err = pgconn.ConnectConfig(context.WithValue(ctx, connectingKey{}, true), &config.Config)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.inspect(ctx); err != nil {
-		closeSession(s.pg)
+		closeSession(s.PG)
 		return nil, err
 	}
 	return s, nil
 }
 
-// inspect sets behindPooler and overridesIsolation. Most poolers give clients a fake process ID,
+// inspect sets BehindPooler and OverridesIsolation. Most poolers give clients a fake process ID,
 // which differs from the backend's.
 func (s *session) inspect(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 	const query = "SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
-	r := s.pg.ExecParams(ctx, query, nil, nil, nil, []int16{1}).Read()
+	r := s.PG.ExecParams(ctx, query, nil, nil, nil, []int16{1}).Read()
 	if r.Err != nil {
 		return r.Err
 	}
 	isolation := string(r.Rows[0][1])
-	s.behindPooler = decodeInt(r.Rows[0][0]) != int64(s.pg.PID())
-	s.overridesIsolation = isolation == "repeatable read" || isolation == "serializable"
+	s.BehindPooler = DecodeInt(r.Rows[0][0]) != int64(s.PG.PID())
+	s.OverridesIsolation = isolation == "repeatable read" || isolation == "serializable"
 	return nil
 }
 
@@ -374,34 +378,34 @@ func closeSession(pg *pgconn.PgConn) {
 	_ = pg.Close(ctx)
 }
 
-func (c *connection) connected() bool {
+func (c *Conn) Connected() bool {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	return c.pg != nil
+	return c.PG != nil
 }
 
-func (c *connection) close() {
+func (c *Conn) Close() {
 	c.mutex.Lock()
-	pg := c.pg
-	c.pg = nil
+	pg := c.PG
+	c.PG = nil
 	c.mutex.Unlock()
 	if pg != nil {
 		closeSession(pg)
 	}
 }
 
-// shutDown closes the connection for good.
-func (c *connection) shutDown() {
-	c.close()
+// ShutDown closes the connection for good.
+func (c *Conn) ShutDown() {
+	c.Close()
 	if c.spare != nil {
-		closeSession(c.spare.pg)
+		closeSession(c.spare.PG)
 	}
 }
 
-// interrupt abandons the running statement by closing the socket. The statement returns errStopped.
-func (c *connection) interrupt() {
+// Interrupt abandons the running statement by closing the socket. The statement returns ErrStopped.
+func (c *Conn) Interrupt() {
 	c.mutex.Lock()
-	pg := c.pg
+	pg := c.PG
 	c.mutex.Unlock()
 	if pg != nil {
 		c.interrupted.Store(true)

@@ -1,8 +1,7 @@
-package jobq
-
-// This file converts the application's values to and from JSON. Each conversion either keeps all of
-// the data or fails. Errors give the path and type of the offending value, but not its contents,
-// which may be secret.
+// Package pgjson converts the application's values to and from JSON. Each conversion either keeps
+// all of the data or fails. Errors give the path and type of the offending value, but not its
+// contents, which may be secret.
+package pgjson
 
 import (
 	"bytes"
@@ -18,27 +17,27 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// encodeValue returns JSON that has all of a value's data. It is for values whose reader chooses
+// Encode returns JSON that has all of a value's data. It is for values whose reader chooses
 // the type: job results, signals and headers. Paths in errors start with root.
-func encodeValue(root string, value any) ([]byte, error) { return encodeAs(root, value, nil) }
+func Encode(root string, value any) ([]byte, error) { return EncodeAs(root, value, nil) }
 
-// encodeRoundTrip is like encodeValue, but also checks that the data survives being decoded into
+// EncodeRoundTrip is like Encode, but also checks that the data survives being decoded into
 // the value's own type. It is for checkpoints and the results of child jobs.
-func encodeRoundTrip(root string, value any) ([]byte, error) {
-	return encodeAs(root, value, reflect.TypeOf(value))
+func EncodeRoundTrip(root string, value any) ([]byte, error) {
+	return EncodeAs(root, value, reflect.TypeOf(value))
 }
 
-// encodePayload is like encodeRoundTrip, but for a value that will be decoded into a T.
-func encodePayload[T any](payload T) (json.RawMessage, error) {
-	text, err := encodeAs("payload", payload, reflect.TypeFor[T]())
+// EncodePayload is like EncodeRoundTrip, but for a value that will be decoded into a T.
+func EncodePayload[T any](payload T) (json.RawMessage, error) {
+	text, err := EncodeAs("payload", payload, reflect.TypeFor[T]())
 	if err != nil {
 		return nil, fmt.Errorf("jobq: payload is not JSON-serializable: %w", err)
 	}
 	return text, nil
 }
 
-// encodeAs encodes a value that will be decoded into readAs, which is nil if that type is unknown.
-func encodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
+// EncodeAs encodes a value that will be decoded into readAs, which is nil if that type is unknown.
+func EncodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
 	if summary, ok := summarizeExec(value); ok {
 		return json.Marshal(summary)
 	}
@@ -66,7 +65,7 @@ func encodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
 	if problem := findRounded(text, reencoded, isIntegerOrDecimal); problem != nil {
 		return nil, problem.under(root)
 	}
-	if check.oneWay != nil && (err != nil || !bytes.Equal(asStored(text), asStored(reencoded))) {
+	if check.oneWay != nil && (err != nil || !bytes.Equal(AsStored(text), AsStored(reencoded))) {
 		return nil, fmt.Errorf("%s would come back changed, because %s has a method to marshal "+
 			"it, but none to unmarshal it", root, check.oneWay)
 	}
@@ -94,9 +93,9 @@ func summarizeExec(value any) (summary any, ok bool) {
 	return nil, false
 }
 
-// decodeJSON is like json.Unmarshal, but fails if a large integer is rounded, as it is in a field
+// Decode is like json.Unmarshal, but fails if a large integer is rounded, as it is in a field
 // of type any. Errors that match keep are returned with their contents.
-func decodeJSON(root string, text []byte, target any, keep func(error) bool) error {
+func Decode(root string, text []byte, target any, keep func(error) bool) error {
 	if raw, ok := target.(*json.RawMessage); ok && raw != nil {
 		*raw = bytes.Clone(text)
 		return nil
@@ -117,13 +116,13 @@ func decodeJSON(root string, text []byte, target any, keep func(error) bool) err
 		return withoutContents(err, keep)
 	}
 	if hasLongNumber(text) {
-		return checkIntegers(root, text, target)
+		return CheckIntegers(root, text, target)
 	}
 	return nil
 }
 
-// checkIntegers returns an error if decoding text into target has rounded an integer.
-func checkIntegers(root string, text []byte, target any) error {
+// CheckIntegers returns an error if decoding text into target has rounded an integer.
+func CheckIntegers(root string, text []byte, target any) error {
 	reencoded, _ := json.Marshal(target)
 	if problem := findRounded(text, reencoded, isInteger); problem != nil {
 		return problem.under(root)
@@ -146,7 +145,7 @@ func withoutContents(err error, keep func(error) bool) error {
 	return errors.New(quotedText.ReplaceAllString(err.Error(), `"..."`))
 }
 
-func coalesce(a, b []byte) []byte {
+func Coalesce(a, b []byte) []byte {
 	if a != nil {
 		return a
 	}

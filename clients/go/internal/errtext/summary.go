@@ -1,4 +1,4 @@
-package jobq
+package errtext
 
 // This file builds the first line of a stored error, from which the server derives the error kind.
 // All client libraries follow the same rules, described in doc/reference/workers.md.

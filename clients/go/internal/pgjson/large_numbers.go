@@ -1,4 +1,4 @@
-package jobq
+package pgjson
 
 // This file detects numbers that json.Unmarshal has rounded to a float64.
 
@@ -93,9 +93,9 @@ func largeNumbers(text []byte) iter.Seq[string] {
 	}
 }
 
-// mayBeRejected reports whether the server could fail to parse JSON: its encoding may not support
+// MayBeRejected reports whether the server could fail to parse JSON: its encoding may not support
 // the text, or a number may be out of range.
-func mayBeRejected(text []byte) bool {
+func MayBeRejected(text []byte) bool {
 	for number := range largeNumbers(text) {
 		if _, exponent, _ := strings.Cut(strings.ToLower(number), "e"); len(exponent) > len("+308") {
 			return true

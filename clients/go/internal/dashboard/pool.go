@@ -1,4 +1,4 @@
-package jobq
+package dashboard
 
 import (
 	"context"
@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	dashboardMaxConnections = 2
-	// dashboardTimeout limits the wait for a connection and, separately, the transaction itself.
-	dashboardTimeout = 10 * time.Second
+	MaxConnections = 2
+	// timeout limits the wait for a connection and, separately, the transaction itself.
+	timeout = 10 * time.Second
 )
 
 type dashboardQuery func(statement string, args ...any) pgx.Row
@@ -20,22 +20,22 @@ type dashboardQuery func(statement string, args ...any) pgx.Row
 // transaction runs work in a transaction, and commits unless it returns an error. Cancelling ctx
 // only aborts the wait for a connection, because interrupting a statement would make the driver
 // close one of the application's connections.
-func (m *dashboardMount) transaction(ctx context.Context, work func(dashboardQuery) error) error {
-	acquireCtx, cancel := context.WithTimeout(ctx, dashboardTimeout)
+func (m *Mount) transaction(ctx context.Context, work func(dashboardQuery) error) error {
+	acquireCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	select {
-	case m.slots <- struct{}{}:
-		defer func() { <-m.slots }()
+	case m.Slots <- struct{}{}:
+		defer func() { <-m.Slots }()
 	case <-acquireCtx.Done():
 		return acquireCtx.Err()
 	}
-	if pool, ok := m.source.(*pgxpool.Pool); ok {
-		return dashboardPgxTransaction(acquireCtx, pool, work)
+	if pool, ok := m.Source.(*pgxpool.Pool); ok {
+		return pgxTransaction(acquireCtx, pool, work)
 	}
-	return dashboardSQLTransaction(acquireCtx, m.source.(*sql.DB), work)
+	return sqlTransaction(acquireCtx, m.Source.(*sql.DB), work)
 }
 
-func dashboardPgxTransaction(
+func pgxTransaction(
 	acquireCtx context.Context, pool *pgxpool.Pool, work func(dashboardQuery) error,
 ) error {
 	conn, err := pool.Acquire(acquireCtx)
@@ -43,7 +43,7 @@ func dashboardPgxTransaction(
 		return err
 	}
 	defer conn.Release()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(acquireCtx), dashboardTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(acquireCtx), timeout)
 	defer cancel()
 	options := pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
 	return pgx.BeginTxFunc(ctx, conn, options, func(tx pgx.Tx) error {
@@ -54,7 +54,7 @@ func dashboardPgxTransaction(
 	})
 }
 
-func dashboardSQLTransaction(
+func sqlTransaction(
 	acquireCtx context.Context, pool *sql.DB, work func(dashboardQuery) error,
 ) error {
 	conn, err := pool.Conn(acquireCtx)
@@ -62,7 +62,7 @@ func dashboardSQLTransaction(
 		return err
 	}
 	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(acquireCtx), dashboardTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(acquireCtx), timeout)
 	defer cancel()
 	tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {

@@ -1,4 +1,4 @@
-package jobq
+package errtext
 
 import (
 	"errors"
@@ -29,12 +29,12 @@ func TestErrorSummaryIncludesRootCause(t *testing.T) {
 		{errors.Join(errors.New(sentence), refused), sentence + "; caused by refused"},
 		{fmt.Errorf("%w", &opaqueError{refused}), "sync failed; caused by refused"},
 		{cycle, "sync failed"},
-		{panicError("boom"), "panic: boom"},
-		{fmt.Errorf("traced: %w", panicError("boom")), "traced: panic: boom"},
-		{panicError(&opaqueError{refused}), "panic: sync failed; caused by refused"},
+		{FromPanic("boom"), "panic: boom"},
+		{fmt.Errorf("traced: %w", FromPanic("boom")), "traced: panic: boom"},
+		{FromPanic(&opaqueError{refused}), "panic: sync failed; caused by refused"},
 	} {
-		if got, _, _ := strings.Cut(errorText(c.err), "\n"); got != c.want {
-			t.Errorf("first line of errorText() = %q, want %q", got, c.want)
+		if got, _, _ := strings.Cut(Format(c.err), "\n"); got != c.want {
+			t.Errorf("first line of Format() = %q, want %q", got, c.want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package jobq
+package pgjson
 
 // This file finds text that PostgreSQL cannot store. Leaving that to the server would abort the
 // application's transaction without identifying the field.
@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode/utf8"
+
+	"jobq/internal/errtext"
 )
 
 const (
@@ -92,13 +94,13 @@ func findInJSON(text []byte, matches func([]byte) bool) (path string, part []byt
 	return "", text
 }
 
-// escapeUnstorable writes NUL and invalid UTF-8 as in a Go string literal, such as \xff.
-func escapeUnstorable(text string) string {
-	return escapeRunes(text, func(c rune) bool { return c == 0 })
+// Escape writes NUL and invalid UTF-8 as in a Go string literal, such as \xff.
+func Escape(text string) string {
+	return errtext.Escape(text, func(c rune) bool { return c == 0 })
 }
 
-// escapeUnstorableJSON is like escapeUnstorable, but for the strings in JSON.
-func escapeUnstorableJSON(text []byte) []byte {
+// EscapeJSON is like Escape, but for the strings in JSON.
+func EscapeJSON(text []byte) []byte {
 	return escapePattern.ReplaceAllFunc(bytes.ToValidUTF8(text, []byte("\uFFFD")),
 		func(escape []byte) []byte {
 			if unstorableJSONReason(escape, false) != "" {

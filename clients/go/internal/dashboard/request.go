@@ -1,4 +1,4 @@
-package jobq
+package dashboard
 
 import (
 	"errors"
@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	dashboardMaxBodyBytes = 1 << 20
-	dashboardBodyTimeout  = 30 * time.Second
+	maxBodyBytes = 1 << 20
+	bodyTimeout  = 30 * time.Second
 )
 
-var dashboardPathPattern = regexp.MustCompile(`^(api/)?[\w.-]{0,100}$`)
+var pathPattern = regexp.MustCompile(`^(api/)?[\w.-]{0,100}$`)
 
-func (m *dashboardMount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (m *Mount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	call := &dashboardCall{request: r, path: strings.TrimPrefix(r.URL.Path, "/")}
-	call.user, call.access = m.authorize(r)
+	call.user, call.access = m.Authorize(r)
 	fullPath, _, _ := strings.Cut(r.RequestURI, "?")
 	lastSegment := fullPath[strings.LastIndex(fullPath, "/")+1:]
 	var response dashboardResponse
@@ -28,7 +28,7 @@ func (m *dashboardMount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		response = rejected.response(r.Method)
 	} else if call.path == "" && lastSegment != "" {
 		// The page's relative URLs need the trailing slash.
-		response = newDashboardResponse(http.StatusFound, "Location", "./"+lastSegment+"/", nil)
+		response = newResponse(http.StatusFound, "Location", "./"+lastSegment+"/", nil)
 	} else {
 		response = m.serve(call)
 	}
@@ -45,11 +45,11 @@ func (c *dashboardCall) readRequest(w http.ResponseWriter) *httpError {
 	isAPI := strings.HasPrefix(c.path, "api/")
 	switch {
 	case c.user == "":
-		return errDashboardDenied
+		return errDenied
 	case isAPI && r.Method != "POST", !isAPI && r.Method != "GET" && r.Method != "HEAD":
 		return requestError(405, "This method is not allowed here.", "")
-	case !dashboardPathPattern.MatchString(c.path):
-		return requestError(404, errDashboardNotFound.Message, "Mount it with http.StripPrefix.")
+	case !pathPattern.MatchString(c.path):
+		return requestError(404, errNotFound.Message, "Mount it with http.StripPrefix.")
 	case !isAPI:
 		return nil
 	case !isSameOrigin(r):
@@ -57,16 +57,16 @@ func (c *dashboardCall) readRequest(w http.ResponseWriter) *httpError {
 			"Behind a proxy, use HTTPS or forward the Host header.")
 	case r.Header.Get("Jobq-Token") == "":
 		return requestError(403, "The request has no Jobq-Token header.", "")
-	case r.ContentLength > dashboardMaxBodyBytes:
-		return errDashboardTooLarge
+	case r.ContentLength > maxBodyBytes:
+		return errTooLarge
 	}
 	// This fails if middleware hides SetReadDeadline, but the server's ReadTimeout still applies.
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(dashboardBodyTimeout))
-	body, err := io.ReadAll(io.LimitReader(r.Body, dashboardMaxBodyBytes+1))
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxBodyBytes+1))
 	c.body = string(body)
 	switch {
-	case len(body) > dashboardMaxBodyBytes:
-		return errDashboardTooLarge
+	case len(body) > maxBodyBytes:
+		return errTooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return requestError(408, "Timed out reading the request body.", "")
 	case err != nil || !utf8.Valid(body) || strings.Contains(c.body, "\x00"):

@@ -1,4 +1,5 @@
-package jobq
+// Package dashboard serves the web dashboard from an application's pool.
+package dashboard
 
 import (
 	"cmp"
@@ -14,20 +15,20 @@ import (
 )
 
 const (
-	dashboardProtocolVersion = 1
-	maxIdempotencyKeys       = 1000
-	routeLookupSQL           = "SELECT route, content FROM jobq._dashboard() WHERE path = $1"
+	protocolVersion    = 1
+	maxIdempotencyKeys = 1000
+	routeLookupSQL     = "SELECT route, content FROM jobq._dashboard() WHERE path = $1"
 )
 
-// dashboardMount serves the files and statements that the extension provides. tools/web/README.md
+// Mount serves the files and statements that the extension provides. tools/web/README.md
 // describes the protocol.
-type dashboardMount struct {
-	source any           // a *pgxpool.Pool or a *sql.DB
-	slots  chan struct{} // limits the connections in use
-	// authorize returns the user's name and "read" or "write", or "" to deny the request.
-	authorize    func(*http.Request) (user, access string)
-	hidePayloads bool
-	info, warn   func(message string, args ...any)
+type Mount struct {
+	Source any           // a *pgxpool.Pool or a *sql.DB
+	Slots  chan struct{} // limits the connections in use
+	// Authorize returns the user's name and "read" or "write", or "" to deny the request.
+	Authorize    func(*http.Request) (user, access string)
+	HidePayloads bool
+	Info, Warn   func(message string, args ...any)
 
 	mu              sync.Mutex
 	idempotencyKeys []string // keys of recent write requests, oldest first
@@ -47,7 +48,7 @@ type dashboardRoute struct {
 type dashboardCall struct {
 	request        *http.Request
 	path           string // relative to the mount, without a leading slash
-	user, access   string // see authorize
+	user, access   string // see Authorize
 	body           string
 	route          dashboardRoute
 	auditArguments string // for the audit log; set just before a write is executed
@@ -59,7 +60,7 @@ type dashboardResponse struct {
 	body    []byte
 }
 
-func (m *dashboardMount) serve(c *dashboardCall) dashboardResponse {
+func (m *Mount) serve(c *dashboardCall) dashboardResponse {
 	var body []byte
 	err := m.transaction(c.request.Context(), func(query dashboardQuery) (err error) {
 		body, err = c.lookUpRoute(query)
@@ -75,7 +76,7 @@ func (m *dashboardMount) serve(c *dashboardCall) dashboardResponse {
 		response.status, response.body = http.StatusNotModified, nil
 	}
 	if c.route.Access == "write" {
-		m.info("dashboard change", "user", c.user,
+		m.Info("dashboard change", "user", c.user,
 			"function", strings.TrimPrefix(c.path, "api/"),
 			"status", response.status, "arguments", c.auditArguments)
 	}
@@ -88,26 +89,26 @@ func (c *dashboardCall) lookUpRoute(query dashboardQuery) (content []byte, err e
 	var route string
 	err = query(routeLookupSQL, cmp.Or(c.path, "index.html")).Scan(&route, &content)
 	if errors.Is(err, sql.ErrNoRows) {
-		return nil, errDashboardNotFound
+		return nil, errNotFound
 	} else if err != nil {
 		return nil, err
 	}
 	err = json.Unmarshal([]byte(route), &c.route)
-	if c.route.Protocol != dashboardProtocolVersion {
+	if c.route.Protocol != protocolVersion {
 		return nil, requestError(503,
 			fmt.Sprintf("The extension uses dashboard protocol %d, not %d.",
-				c.route.Protocol, dashboardProtocolVersion),
+				c.route.Protocol, protocolVersion),
 			"Install the jobq library that matches the extension's version.")
 	}
 	return content, err
 }
 
 // run executes the call's statement, and returns the response body.
-func (m *dashboardMount) run(
+func (m *Mount) run(
 	c *dashboardCall, query dashboardQuery, statement string,
 ) ([]byte, error) {
 	payloads := "shown"
-	if m.hidePayloads {
+	if m.HidePayloads {
 		payloads = "hidden"
 	}
 	zone := cmp.Or(c.request.Header.Get("Time-Zone"), "UTC")
@@ -120,7 +121,7 @@ func (m *dashboardMount) run(
 				Message: "You have read-only access."}
 		}
 		if m.isDuplicate(c) {
-			return nil, errDashboardOutcomeUnknown
+			return nil, errOutcomeUnknown
 		}
 		if err := query(c.route.Audit, c.body).Scan(&c.auditArguments); err != nil {
 			return nil, err
@@ -147,7 +148,7 @@ func (m *dashboardMount) run(
 
 // isDuplicate records the call's idempotency key, and reports whether it was already known.
 // Browsers resend a request if the connection breaks before the response arrives.
-func (m *dashboardMount) isDuplicate(c *dashboardCall) bool {
+func (m *Mount) isDuplicate(c *dashboardCall) bool {
 	header := c.request.Header.Get("Idempotency-Key")
 	if header == "" {
 		return false
