@@ -251,7 +251,8 @@ func failedChildren(children []Child) (failed []failedChild) {
 		}
 	}
 	for i, child := range failed {
-		text := errtext.JoinWithin(max(maxChildErrorsBytes/len(failed), minChildErrorBytes), *child.Error)
+		share := max(maxChildErrorsBytes/len(failed), minChildErrorBytes)
+		text := errtext.JoinWithin(share, *child.Error)
 		if failed[i].Error = &text; text == "" {
 			failed[i].Error = nil
 		}

@@ -61,7 +61,9 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 			}
 		}
 	}
-	register(w, definition, func(ctx context.Context, payload T, job *Job, host jobHost) (any, error) {
+	register(w, definition, func(
+		ctx context.Context, payload T, job *Job, host jobHost,
+	) (any, error) {
 		return job.callHandler(ctx, func() (any, error) {
 			outcome, hasChunk := host.joinChunk(&payload)
 			if !hasChunk { // the test helpers run each job as a chunk of one

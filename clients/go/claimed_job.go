@@ -75,3 +75,16 @@ func (j *jobRun) timeoutMessage() string {
 	return "timed out after " + duration +
 		". If the job needs longer, increase the timeout on the job or its queue"
 }
+
+// coolDownOperation returns the cool-down to send before releasing the job, or nil if there is
+// none.
+func (j *jobRun) coolDownOperation(requested requestedOutcome) *operation {
+	if requested.coolDown == scopeNone {
+		return nil
+	}
+	o := &operation{job: j, action: actionCoolDown, queue: j.Queue, delay: requested.delay}
+	if requested.coolDown == scopeGroup {
+		o.text = j.GroupKey
+	}
+	return o
+}

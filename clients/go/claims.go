@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"jobq/internal/chans"
 	"jobq/internal/dbconn"
 	"jobq/internal/errtext"
-
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 const (

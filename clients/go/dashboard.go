@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"net/http"
 
-	"jobq/internal/dashboard"
-
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"jobq/internal/dashboard"
 )
 
 // Access is the permission level of a [DashboardUser].

@@ -6,13 +6,6 @@ import (
 	"jobq/internal/dbconn"
 )
 
-// EndsBySQL is for handlers that pass the job's ID and token to other code, which completes or
-// suspends the job in SQL. The worker does not treat that as a lost lease: it logs no warning, lets
-// the handler run until it returns or times out, and ignores its result.
-//
-// It implies Prefetch(0), so that jobs in a group never share a token.
-func EndsBySQL() WorkerOption { return func(s *workerConfig) { s.endsBySQL, s.prefetch = true, 0 } }
-
 // markFinishedBySQL replaces statusLost with statusFinishedBySQL for jobs that were completed or
 // suspended directly in SQL. jobAt returns the job for a key in responses. When in doubt, the lease
 // is still reported as lost.

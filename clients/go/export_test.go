@@ -32,8 +32,9 @@ func PreparedRuns(w *Worker, between string) (runs int64, err error) {
 func GenericPlans(w *Worker) (plans int64, err error) {
 	defer w.results.conn.Close()
 	var batch []*operation
+	job := &jobRun{Job: Job{ID: 1, Token: 1}}
 	for len(batch) < 8 {
-		batch = append(batch, &operation{action: actionUpdate, job: &jobRun{Job: Job{ID: 1, Token: 1}}})
+		batch = append(batch, &operation{action: actionUpdate, job: job})
 		if _, err = w.results.execute(batch, time.Duration(len(batch))*time.Second); err != nil {
 			return 0, err
 		}

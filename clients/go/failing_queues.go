@@ -29,7 +29,8 @@ func (c *claimer) pauseFailingQueues(queues []*queueSlots, err error) {
 // still fail on their own. It returns false if an error that is not about the queues ends the
 // search.
 func (c *claimer) findFailingQueues(queues []*queueSlots, err error) bool {
-	if state := errtext.SQLState(err); state == "" || state == dbconn.QueryCanceled || c.conn.PG == nil {
+	state := errtext.SQLState(err)
+	if state == "" || state == dbconn.QueryCanceled || c.conn.PG == nil {
 		return false
 	}
 	if len(queues) == 1 {

@@ -1,13 +1,13 @@
 package jobq
 
+// This file tracks a run's failed calls and fatal errors, and chooses the error to report.
+
 import (
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 )
-
-// This file tracks a run's failed calls and fatal errors, and chooses the error to report.
 
 // failedCall is a step or wait whose error is not final, and therefore fails the attempt.
 type failedCall struct {

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"jobq/internal/chans"
 	"jobq/internal/errtext"
-
-	"github.com/jackc/pgx/v5"
 )
 
 const (

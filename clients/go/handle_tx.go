@@ -4,9 +4,9 @@ import (
 	"context"
 	"database/sql"
 
-	"jobq/internal/errtext"
-
 	"github.com/jackc/pgx/v5"
+
+	"jobq/internal/errtext"
 )
 
 // HandleTx registers a transactional handler. Its writes through tx commit together with the job's
@@ -127,7 +127,9 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 		}
 		return value, err
 	}
-	register(w, definition, func(ctx context.Context, payload T, job *Job, host jobHost) (any, error) {
+	register(w, definition, func(
+		ctx context.Context, payload T, job *Job, host jobHost,
+	) (any, error) {
 		return host.runTransaction(pool, func() (any, error) {
 			for attempt := 1; ; attempt++ {
 				value, err := runOnce(ctx, payload, job, host)

@@ -149,7 +149,7 @@ func (in *inlineRunner) run(job *jobRun) {
 	switch {
 	case finished || err == nil:
 	case requested.kind == RunSnoozed:
-		if o := requested.coolDownOperation(job); o != nil {
+		if o := job.coolDownOperation(requested); o != nil {
 			in.queryValue("SELECT jobq.cool_down($1, least($2::text::interval, '1 day'), $3)::text",
 				o.queue, o.delay, o.text)
 		}

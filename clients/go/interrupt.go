@@ -103,7 +103,8 @@ func (r *resultWriter) restoreInterrupt(id claimID) {
 func (r *resultWriter) sendInterrupt() {
 	if id := r.takeInterrupt(); id != 0 {
 		_ = r.retryWhileUnavailable(func() error {
-			return r.conn.Query(0, "SELECT jobq._interrupt_wait($1)", []dbconn.Param{id.param()}, nil)
+			return r.conn.Query(0, "SELECT jobq._interrupt_wait($1)",
+				[]dbconn.Param{id.param()}, nil)
 		})
 	}
 }

@@ -19,7 +19,7 @@ type jobStore interface {
 	// finished. Those in failed count as finished even if they have been retried.
 	findChildren(step string, failed []failedChild) ([]Child, error)
 
-	// wouldRetry reports whether the job would be retried if the current step's error failed it now.
+	// wouldRetry reports whether the job would be retried if this step error failed it now.
 	wouldRetry(ctx context.Context, err error) bool
 	saveStep(tx *jobTransaction, name string, value []byte) error
 	saveCheckpoint(tx *jobTransaction, value []byte) (isCancelled bool, err error)
@@ -29,8 +29,8 @@ type jobStore interface {
 	suspend(wait string, names []string, timeout time.Duration) (waitResult, error)
 
 	startChildren(ctx context.Context, tx *jobTransaction, step string, jobs childJobs) error
-	// awaitChildren returns the outcomes of children that have been started, or ErrSuspended if they
-	// have not all finished. runChildren also starts them.
+	// awaitChildren returns the outcomes of children that have been started, or ErrSuspended if
+	// they have not all finished. runChildren also starts them.
 	awaitChildren(step, queue string) ([]Child, error)
 	runChildren(ctx context.Context, step string, jobs childJobs) ([]Child, error)
 
@@ -57,5 +57,5 @@ type childJobs struct {
 	name, queue string
 	count       int
 	payload     func(i int) (json.RawMessage, error)
-	serialize   func(ctx context.Context, send func(jobs []byte) error) error // see serializeChildren
+	serialize   func(ctx context.Context, send func(jobs []byte) error) error
 }

@@ -65,7 +65,8 @@ func (j *Job) enterTransaction(tx *jobTransaction) error {
 func (j *Job) transactionOutcome(err error) (RunOutcome, error) {
 	switch stopped := j.errIfOver(); {
 	case j.state == runSuspending && err == nil:
-		return "", errors.New("a transactional handler ignored ErrSuspended: return that error instead")
+		return "", errors.New(
+			"a transactional handler ignored ErrSuspended: return that error instead")
 	case j.state == runSuspending && isRunEnded(err):
 		return j.outcome, nil // commit the handler's writes so far
 	case err != nil || stopped != nil:

@@ -11,7 +11,7 @@ import (
 )
 
 // jobWriter is where a claimed job's writes go, unless they belong in a transaction. The worker
-// passes them to its results loop, whereas RunAllIn keeps updates buffered until the next statement.
+// passes them to its results loop, whereas RunAllIn buffers updates until its next statement.
 //
 // The caller must hold mu, except for the await methods.
 type jobWriter interface {
@@ -35,7 +35,9 @@ func (r *jobRunner) send(job *jobRun, o *operation) {
 	r.results.add(o)
 }
 
-func (r *jobRunner) awaitResponse(ctx context.Context, o *operation) (resp operationResponse, err error) {
+func (r *jobRunner) awaitResponse(
+	ctx context.Context, o *operation,
+) (resp operationResponse, err error) {
 	select {
 	case resp = <-o.reply:
 		return resp, resp.err
@@ -58,10 +60,13 @@ func (r *jobRunner) sendUpdates(job *jobRun, withProgress bool) {
 	r.results.sendUpdates(job, withProgress)
 }
 
-func (r *jobRunner) awaitTransaction(job *jobRun, pool *txPool, tries func() (any, error)) (any, error) {
+func (r *jobRunner) awaitTransaction(
+	job *jobRun, pool *txPool, tries func() (any, error),
+) (any, error) {
 	if job.hasPredecessor {
 		// Wait until the completion of the previous job in the group has reached the server.
-		if _, err := (serverStore{job}).execute(nil, &operation{action: actionFlush}, ""); err != nil {
+		flush := &operation{action: actionFlush}
+		if _, err := (serverStore{job}).execute(nil, flush, ""); err != nil {
 			return nil, err
 		}
 	}

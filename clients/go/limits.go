@@ -6,19 +6,6 @@ import (
 	"runtime"
 )
 
-// UntilEmpty stops the worker once no job is ready and its running jobs have finished. Off by
-// default.
-func UntilEmpty() WorkerOption { return func(s *workerConfig) { s.untilEmpty = true } }
-
-// MaxJobs stops the worker after it has claimed and finished this many jobs. The default is no
-// limit. Jobs do not count if they are released without starting, or are released or snoozed during
-// [Worker.Pause].
-func MaxJobs(n int) WorkerOption { return func(s *workerConfig) { s.maxJobs = n } }
-
-// MaxMemory stops the worker once the process uses more than this many bytes. Running jobs finish
-// first. The default is no limit.
-func MaxMemory(bytes int64) WorkerOption { return func(s *workerConfig) { s.maxMemory = bytes } }
-
 // workerLimits tracks the conditions that stop a worker automatically, such as MaxJobs and
 // MaxMemory.
 type workerLimits struct {

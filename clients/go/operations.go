@@ -269,16 +269,3 @@ func resultsColumn(ops []*operation) dbconn.Param {
 	}
 	return dbconn.Param{Value: list}
 }
-
-// coolDownOperation returns the cool-down to send before releasing the job, or nil if there is
-// none.
-func (o requestedOutcome) coolDownOperation(job *jobRun) *operation {
-	switch o.coolDown {
-	case scopeQueue:
-		return &operation{job: job, action: actionCoolDown, queue: job.Queue, delay: o.delay}
-	case scopeGroup:
-		return &operation{job: job, action: actionCoolDown, queue: job.Queue, delay: o.delay,
-			text: job.GroupKey}
-	}
-	return nil
-}

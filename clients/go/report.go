@@ -21,10 +21,6 @@ const (
 // LibraryVersion returns the version of this library.
 func LibraryVersion() string { return libraryVersion }
 
-// Version sets the application version shown in the jobq.workers view. The default is the
-// JOBQ_APP_VERSION environment variable.
-func Version(version string) WorkerOption { return func(s *workerConfig) { s.version = version } }
-
 // workerReporter keeps the worker's rows in the jobq.workers view up to date. It belongs to the
 // claim loop.
 type workerReporter struct {

@@ -212,7 +212,7 @@ func (r *resultWriter) retryWhileUnavailable(send func() error) error {
 		if err == nil || err == dbconn.ErrStopped || dbconn.Classify(err) != dbconn.Unavailable {
 			return err
 		}
-		if errtext.SQLState(err) != "" { // other errors force a reconnect, which does its own backoff
+		if errtext.SQLState(err) != "" { // other errors force a reconnect, with its own backoff
 			if _ = r.conn.RecordFailure(err); !r.conn.WaitBackoff() {
 				return dbconn.ErrStopped
 			}
@@ -279,7 +279,8 @@ func (o *operation) repair(rejection error) bool {
 	case ascii.String() != o.text:
 		o.text = errtext.Join(ascii.String())
 	case o.delay != "":
-		o.action, o.text, o.delay = actionFail, errtext.Join(errtext.Describe(rejection), o.text), ""
+		o.action, o.delay = actionFail, ""
+		o.text = errtext.Join(errtext.Describe(rejection), o.text)
 	default:
 		return false
 	}

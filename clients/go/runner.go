@@ -236,7 +236,7 @@ func (r *jobRunner) prepareOutcome(job *jobRun, result []byte, err error) {
 		op.action, op.value = actionComplete, result
 	case job.outcome == RunSnoozed:
 		op.action, op.text, op.delay = actionRelease, errtext.Format(err), requested.delay
-		if o := requested.coolDownOperation(job); o != nil {
+		if o := job.coolDownOperation(requested); o != nil {
 			if r.results.add(o); o.text == "" {
 				job.slots.pendingCoolDowns++
 				job.slots.claimIsStale = true

@@ -50,7 +50,8 @@ func (s serverStore) startChildren(
 	ctx context.Context, tx *jobTransaction, step string, jobs childJobs,
 ) error {
 	return jobs.serialize(ctx, func(text []byte) error {
-		_, err := s.spawn(tx, operation{action: actionSpawn, text: step, value: text, queue: jobs.queue},
+		_, err := s.spawn(tx,
+			operation{action: actionSpawn, text: step, value: text, queue: jobs.queue},
 			`SELECT `+spawnSQL+`, NULL FROM `+spawnArgumentsSQL)
 		return err
 	})

@@ -130,8 +130,9 @@ func (s serverStore) saveStep(tx *jobTransaction, name string, value []byte) err
 	return err
 }
 
-func (s serverStore) saveCheckpoint(tx *jobTransaction, value []byte) (isCancelled bool, err error) {
-	resp, err := s.execute(tx, &operation{action: actionCheckpoint, text: checkpointStep, value: value},
+func (s serverStore) saveCheckpoint(tx *jobTransaction, value []byte) (bool, error) {
+	resp, err := s.execute(tx,
+		&operation{action: actionCheckpoint, text: checkpointStep, value: value},
 		"SELECT jobq._step($1, $2, $3, $4::text::jsonb, true), NULL", checkpointStep, string(value))
 	if err == nil {
 		s.onSaved(tx, checkpointStep)
@@ -160,7 +161,9 @@ func isPermanent(err error) bool {
 const suspendSQL = `LATERAL jobq.suspend(j, t, name, d::interval,
 	any_of => ARRAY(SELECT jsonb_array_elements_text(names::jsonb)))`
 
-func (s serverStore) suspend(wait string, names []string, timeout time.Duration) (waitResult, error) {
+func (s serverStore) suspend(
+	wait string, names []string, timeout time.Duration,
+) (waitResult, error) {
 	anyOf, _ := json.Marshal(append([]string{}, names...))
 	delay := formatTimeout(timeout)
 	request := &operation{action: actionSuspend, text: wait, value: anyOf, delay: delay}

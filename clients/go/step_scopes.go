@@ -1,13 +1,13 @@
 package jobq
 
+// This file tracks the steps and the wait that a run has in progress, and decides which may start.
+
 import (
 	"context"
 	"errors"
 	"slices"
 	"time"
 )
-
-// This file tracks the steps and the wait that a run has in progress, and decides which may start.
 
 // waitDelay is how long a wait holds off if another goroutine may be about to fail the handler or
 // to start a second wait. A suspension would hide either error.

@@ -78,7 +78,9 @@ func (r *jobRunner) logAwaitedSteps(job *jobRun) {
 // isStuck reports whether the job's handler is still running stuckAfter after being aborted. A
 // chunk is stuck only if all of its jobs are. They share one slot, so hasSlot is true only for the
 // first job checked, and the result is cached in chunks. The caller must hold mu.
-func (j *jobRun) isStuck(stuckAfter time.Duration, chunks map[*jobChunk]bool) (stuck, hasSlot bool) {
+func (j *jobRun) isStuck(
+	stuckAfter time.Duration, chunks map[*jobChunk]bool,
+) (stuck, hasSlot bool) {
 	ignoresAbort := func(job *jobRun) bool {
 		return job.abortReason != "" && job.abortReason != AbortStop && !job.presumedLost &&
 			time.Since(job.abortedAt) >= stuckAfter

@@ -21,7 +21,7 @@ type testStore struct {
 }
 
 func (*testStore) findStep(string) (json.RawMessage, bool)              { return nil, false }
-func (*testStore) findWait(string) (waitResult, bool, error)            { return waitResult{}, false, nil }
+func (*testStore) findWait(string) (_ waitResult, _ bool, _ error)      { return }
 func (*testStore) findChildren(string, []failedChild) ([]Child, error)  { return nil, nil }
 func (*testStore) wouldRetry(context.Context, error) bool               { return false }
 func (*testStore) saveStep(*jobTransaction, string, []byte) error       { return nil }
@@ -93,7 +93,9 @@ func (s *testStore) runChildren(
 	return children, nil
 }
 
-func (*testStore) runTransaction(_ *txPool, tries func() (any, error)) (any, error) { return tries() }
+func (*testStore) runTransaction(_ *txPool, tries func() (any, error)) (any, error) {
+	return tries()
+}
 
 func (s *testStore) enterTransaction(tx *jobTransaction) error {
 	s.readSignals.Clear()
@@ -102,7 +104,9 @@ func (s *testStore) enterTransaction(tx *jobTransaction) error {
 	return s.job.enterTransaction(tx)
 }
 
-func (s *testStore) finishTransaction(_ context.Context, _ DB, _ any, err error) (RunOutcome, error) {
+func (s *testStore) finishTransaction(
+	_ context.Context, _ DB, _ any, err error,
+) (RunOutcome, error) {
 	s.job.mu.Lock()
 	defer s.job.mu.Unlock()
 	return s.job.transactionOutcome(err)

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"jobq/internal/dbconn"
 	"jobq/internal/errtext"
-
-	"github.com/jackc/pgx/v5"
 )
 
 // HandlerError wraps the first handler error in [Worker.RunAll] or [Worker.RunAllIn].

@@ -5,11 +5,11 @@ import (
 	"database/sql"
 	"errors"
 
-	"jobq/internal/errtext"
-	"jobq/internal/pgjson"
-
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"jobq/internal/errtext"
+	"jobq/internal/pgjson"
 )
 
 // handlerTx is the pgx.Tx that a handler receives. It cannot be committed, and its Exec and

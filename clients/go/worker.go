@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"sync"
 
-	"jobq/internal/dbconn"
-
 	"github.com/jackc/pgx/v5"
+
+	"jobq/internal/dbconn"
 )
 
 // Worker claims jobs from queues and runs their handlers.

@@ -101,6 +101,39 @@ func Groups(which GroupSize) WorkerOption {
 // error. Off by default.
 func SessionLiveness() WorkerOption { return func(s *workerConfig) { s.sessionLiveness = true } }
 
+// Log sets the worker's logger. The default is slog.Default().
+func Log(logger Logger) WorkerOption { return func(s *workerConfig) { s.log = logger } }
+
+// AroundJob adds middleware around every handler, outside the definition's own middleware. The
+// first is the outermost.
+func AroundJob(middleware ...JobMiddleware) WorkerOption {
+	return func(s *workerConfig) { s.middleware = slices.Concat(s.middleware, middleware) }
+}
+
+// EndsBySQL is for handlers that pass the job's ID and token to other code, which completes or
+// suspends the job in SQL. The worker does not treat that as a lost lease: it logs no warning, lets
+// the handler run until it returns or times out, and ignores its result.
+//
+// It implies Prefetch(0), so that jobs in a group never share a token.
+func EndsBySQL() WorkerOption { return func(s *workerConfig) { s.endsBySQL, s.prefetch = true, 0 } }
+
+// UntilEmpty stops the worker once no job is ready and its running jobs have finished. Off by
+// default.
+func UntilEmpty() WorkerOption { return func(s *workerConfig) { s.untilEmpty = true } }
+
+// MaxJobs stops the worker after it has claimed and finished this many jobs. The default is no
+// limit. Jobs do not count if they are released without starting, or are released or snoozed during
+// [Worker.Pause].
+func MaxJobs(n int) WorkerOption { return func(s *workerConfig) { s.maxJobs = n } }
+
+// MaxMemory stops the worker once the process uses more than this many bytes. Running jobs finish
+// first. The default is no limit.
+func MaxMemory(bytes int64) WorkerOption { return func(s *workerConfig) { s.maxMemory = bytes } }
+
+// Version sets the application version shown in the jobq.workers view. The default is the
+// JOBQ_APP_VERSION environment variable.
+func Version(version string) WorkerOption { return func(s *workerConfig) { s.version = version } }
+
 // defaultWorkerName returns a name of the form host-pid-random. The random suffix is needed because
 // containers can have the same host name and process ID.
 func defaultWorkerName() string {
@@ -127,13 +160,4 @@ func (s *workerConfig) validate() error {
 		return fmt.Errorf(`jobq: Groups must be "big" or "small", not %q`, size)
 	}
 	return nil
-}
-
-// Log sets the worker's logger. The default is slog.Default().
-func Log(logger Logger) WorkerOption { return func(s *workerConfig) { s.log = logger } }
-
-// AroundJob adds middleware around every handler, outside the definition's own middleware. The
-// first is the outermost.
-func AroundJob(middleware ...JobMiddleware) WorkerOption {
-	return func(s *workerConfig) { s.middleware = slices.Concat(s.middleware, middleware) }
 }

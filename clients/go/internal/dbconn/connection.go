@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"jobq/internal/chans"
 	"jobq/internal/errtext"
-
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Conn is one of a worker's two database connections, and reconnects automatically. Behind a
@@ -59,6 +59,7 @@ type session struct {
 	OverridesIsolation bool // the default isolation is stricter than READ COMMITTED
 }
 
+// QueryCanceled is the SQLSTATE of a cancelled statement.
 const QueryCanceled = "57014"
 
 const (
@@ -296,7 +297,7 @@ func (c *Conn) CurrentError() string {
 }
 
 // WaitBackoff sleeps for a time that grows with each consecutive failure. It returns false if the
-// Worker has exited.
+// worker has exited.
 func (c *Conn) WaitBackoff() bool {
 	return !chans.Wait(c.Closed, c.Backoff/2+rand.N(c.Backoff/2+1), nil)
 }

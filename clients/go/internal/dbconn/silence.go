@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"jobq/internal/chans"
-
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"jobq/internal/chans"
 )
 
 const (
