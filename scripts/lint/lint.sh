@@ -169,6 +169,7 @@ check 'Python (ruff)' "$venv/bin/ruff" check --output-format=concise "${python_f
 check 'JavaScript, TypeScript and CSS format (Prettier)' js_format --check
 check 'JavaScript and TypeScript (ESLint)' lint_js
 check 'Node.js layers and import cycles (dependency-cruiser)' lint_node_layers
+check 'Go layers' env -C clients/go go run ../../scripts/lint/go_layers.go
 for module in clients/go clients/go/test test/docs/prelude tools/run; do
 	check "Go in $module (golangci-lint)" lint_go $module
 done
