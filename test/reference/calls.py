@@ -12,7 +12,7 @@ from model import FINAL, WAITING
 FEATURES = (
     "groups parallel keys reservations dependencies batches children steps signals delays expiry "
     "timeouts crashes priorities limits rates pauses dead_letter_queue administration settings "
-    "schedules variants"
+    "schedules variants rounds"
 ).split()
 BYTES = 24  # random bytes per call
 MOST_JOBS = 10  # limit on live jobs, so that each one gets enough activity
@@ -327,6 +327,18 @@ def step(d):
     if d.maybe("variants", 40, True):
         return "_step", a | {"replace": d.pick(False, True)}
     return "step", a | given(on_conflict=d.maybe(None, 50, "replace", "replace", "error"))
+
+
+@call("steps", 4)
+def start_step(d):
+    limits = {"starts": d.pick(1, 1, 2, 0), "max_attempts": d.pick(1, 2, 3)}
+    return "_start_step", d.lease() | {"name": d.pick("one", "two")} | limits
+
+
+@call("rounds", 7)
+def continue_as_new(d):
+    a = given(payload=d.maybe(None, 70, 3, 4), delay=d.maybe("delays", 40, 5, 10))
+    return "continue_as_new", d.lease() | a
 
 
 @call("signals", 8)

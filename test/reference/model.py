@@ -9,7 +9,7 @@ Times and intervals are in minutes. IDs and tokens are symbolic names such as ":
 """
 
 import pickle
-from collections import defaultdict
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field, replace
 from math import inf
 
@@ -157,6 +157,11 @@ class Job:
     wanted_signals: tuple = ()
     awaited: set | None = None  # while suspended in await(), the unfinished jobs
     awaits: list = field(default_factory=list)  # the job_ids argument of each await() call
+    parent: str | None = None  # set for a child job, even once its parent has forgotten it
+    round: int = 1
+    signal_keys: list = field(default_factory=list)  # (name, key) consumed by earlier rounds
+    starts: Counter = field(default_factory=Counter)  # by (step name, token)
+    last_wait: str | None = None  # the wait that every run must reach
 
     @property
     def group(self):
@@ -165,7 +170,13 @@ class Job:
     @property
     def takes_content(self):
         """Whether a replacing enqueue can update this job in place (rule 10)."""
-        return self.phase == "waiting" and not (self.steps or self.waits or self.awaits)
+        has_begun = self.has_done_work or self.waits or self.awaits or self.starts
+        return self.phase == "waiting" and not has_begun
+
+    @property
+    def has_done_work(self):
+        """Whether the job dies, rather than expires, when its TTL elapses (rule 5)."""
+        return bool(self.steps) or self.round > 1
 
     @property
     def end(self):
@@ -351,7 +362,7 @@ class Model:
         """Marks a job dead, and adds a copy to the dead-letter queue if any (rules 7 and 12)."""
         self.touch(job)
         job.phase, job.died = "dead", self.now
-        job.progress_at_crash = None
+        job.progress_at_crash, job.starts, job.last_wait = None, Counter(), None
         if self.setting(job, "on_dead") == "skip":
             job.place = None
         self.tell_dependents(job)
@@ -362,7 +373,7 @@ class Model:
 
     def expire(self, job):
         """Ends a waiting job whose TTL has elapsed. A started workflow dies instead (rule 5)."""
-        if job.steps:
+        if job.has_done_work:
             job.error = None
             self.die(job)
             self.outdate(job)
@@ -730,9 +741,10 @@ class Model:
     def signal(self, job_id, name, payload, unique_key=None):
         """Stores a signal, and wakes the job if it is waiting for that signal (rule 21)."""
         job = self.jobs[job_id]
-        if job.deleted or job.phase in FINAL or (self.is_overdue(job) and not job.steps):
+        if job.deleted or job.phase in FINAL or (self.is_overdue(job) and not job.has_done_work):
             return "not_found"
-        if unique_key and any((s.name, s.unique_key) == (name, unique_key) for s in job.signals):
+        seen = job.signal_keys + [(s.name, s.unique_key) for s in job.signals]
+        if unique_key and (name, unique_key) in seen:
             return "duplicate"
         job.signals.append(Signal(name, payload, unique_key, self.now))
         if name not in job.wanted_signals:
@@ -828,6 +840,7 @@ class Model:
         require(not why, rule, f"{job.id} started despite being blocked by: {why}")
         require(row["payload"] == job.content.payload, 10, f"{job.id} has the wrong payload")
         require((row["steps"] or {}) == job.steps, 20, f"{job.id} must have the steps {job.steps}")
+        require(row["round"] == job.round, 25, f"{job.id} must be in round {job.round}")
         left = max(self.setting(job, "max_attempts") - job.used_attempts - 1, 0)
         require(
             row["max_attempts"] - row["attempt"] == left,
@@ -931,14 +944,51 @@ class Model:
         """Saves a step result. A new step resets attempts and crashes (rules 5, 17 and 20)."""
         job, _ = self.held(job_id, token)
         if name not in job.steps:
-            job.used_attempts = job.crashes = 0
+            job.used_attempts, job.crashes, job.last_wait = 0, 0, None
         elif on_conflict != "replace":
             refuse_if(on_conflict == "error", "42710")
             return False
         elif job.steps[name] != result:
-            job.crashes = 0
+            job.crashes, job.last_wait = 0, None
         job.steps[name] = result
         return True
+
+    def _start_step(self, job_id, token, name, starts, max_attempts):
+        """Records how often this run has started a step, unless that is too often (rule 26)."""
+        job, _ = self.held(job_id, token)
+        total = starts + sum(n for (s, t), n in job.starts.items() if s == name and t != token)
+        if starts > job.starts[name, token]:
+            if job.told_to_stop:
+                return "cancel"
+            if total > max_attempts:
+                return "none"
+        job.starts[name, token] = starts
+        return "ok" if total < max_attempts else "last"
+
+    def leads_to_live_job(self, job_id):
+        job = self.jobs[job_id]
+        return not job.end or any(map(self.leads_to_live_job, job.members))
+
+    def continue_as_new(self, job_id, token, payload=None, delay=0):
+        """Releases the job into its next round (rule 25)."""
+        job, lease = self.held(job_id, token, in_order=True)
+        members = list(filter(self.leads_to_live_job, job.members))
+        if not self.stop(job, lease):
+            return "cancelled"
+        job.round += 1
+        job.content = job.content if payload is None else replace(job.content, payload=payload)
+        job.steps, job.starts, job.waits, job.awaits = {}, Counter(), {}, []
+        job.used_attempts, job.crashes = 0, 0
+        job.progress = job.error = job.last_wait = None
+        keys = [(s.name, s.unique_key) for s in job.signals if s.read and s.unique_key]
+        job.signal_keys = (job.signal_keys + keys)[-1000:]
+        job.signals = [s for s in job.signals if not s.read]
+        job.members, job.named, job.deaths = members, set(members), set()
+        self.let_wait(job, self.now + delay)
+        if self.setting(job, "on_retry") == "pass":
+            job.place = None
+            self.ask_for_place(job)
+        return "continued"
 
     def spawn(self, job_id, token, step, jobs):
         """Enqueues child jobs once per step, checking their unique keys (rule 8)."""
@@ -950,18 +1000,23 @@ class Model:
             for child in jobs:
                 refuse_if(child.get("on_conflict") in ("skip", "replace"))
                 other = self.original(child.get("queue", job.queue), child.get("unique_key"))
-                refuse_if(other and other not in job.members)
+                is_owner = other and self.is_busy(child.get("queue", job.queue), child["unique_key"])
+                is_sibling = other in job.members or (is_owner and self.jobs[other].parent == job.id)
+                refuse_if(other and not is_sibling)
             older = set(self.jobs)
             job_ids = [self.enqueue(**{"queue": job.queue} | child) for child in jobs]
             job.members += [i for i in dict.fromkeys(job_ids) if i not in older]
             job.named |= set(job_ids) - older
+            for i in set(job_ids) - older:
+                self.jobs[i].parent = job.id
             self.step(job_id, token, step, job_ids)
         return job.steps[step]
 
-    def put_aside(self, job, lease, until, signals=(), awaited=None):
+    def put_aside(self, job, lease, wait, until, signals=(), awaited=None):
         if not self.stop(job, lease):
             return "cancelled"
         self.let_wait(job, until)
+        job.last_wait = wait
         # Filter again, because stop() may have cancelled some of the awaited jobs (rule 16).
         awaited = awaited and {i for i in awaited if not self.jobs[i].end}
         job.suspended, job.wanted_signals, job.awaited, job.crashes = True, signals, awaited, 0
@@ -979,7 +1034,8 @@ class Model:
                 wait.answer, s.read = ("signal", payload), True
         if not wait.answer and wait.deadline <= self.now:
             wait.answer = "timeout", None
-        return wait.answer or (self.put_aside(job, lease, wait.deadline, signals=names), None)
+        label = f'wait "{name}"'
+        return wait.answer or (self.put_aside(job, lease, label, wait.deadline, names), None)
 
     def await_(self, job_id, token, job_ids):
         """Returns the jobs' outcomes, or suspends until they finish (rules 13, 18 and 20)."""
@@ -991,7 +1047,7 @@ class Model:
         job.named |= set(job_ids)
         if awaited or job.told_to_stop:
             job.deaths = set()
-            return [(self.put_aside(job, lease, inf, awaited=awaited), None, None)]
+            return [(self.put_aside(job, lease, "job", inf, awaited=awaited), None, None)]
         return [("ended", self.jobs[i].end, self.jobs[i].result) for i in job_ids]
 
     # Administrators

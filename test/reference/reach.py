@@ -45,8 +45,8 @@ FAMILIES = (
 )
 
 EVENTS = (
-    "dequeue,complete,fail,end_leases,release,suspend,await,signal,a wait times out,run_now,"
-    "alter_job,cancel,replace,expires is past,redrive,delete_jobs,keep_dead is past"
+    "dequeue,complete,fail,end_leases,release,suspend,await,continue_as_new,signal,"
+    "a wait times out,run_now,alter_job,cancel,replace,expires is past,redrive,delete_jobs,keep_dead is past"
 ).split(",")
 
 

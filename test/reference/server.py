@@ -28,7 +28,7 @@ SHORT_NAMES = {long: short for short, long in LONG_NAMES.items()}
 REFUSALS = "JQ001 JQ002 0A000 22023 42704 42710 55000 55006".split()
 
 # The columns to select from functions that return rows.
-DELIVERY = "job_id, token, payload, attempt, max_attempts, steps"
+DELIVERY = "job_id, token, payload, attempt, max_attempts, steps, round"
 COLUMNS = {
     "enqueue_many": "job_id",
     "suspend": "status, payload",
@@ -42,7 +42,9 @@ COLUMNS = {
 CLAIM_ARGUMENTS = (
     "max_jobs lease worker wait group_batch groups max_each max_bytes group_batch_each".split()
 )
-CLAIM_ROWS = """(SELECT (j ->> 0)::bigint, (j ->> 1)::bigint, j -> 3, j -> 4, j -> 5, j -> 11
+CLAIM_COLUMNS = f"{DELIVERY}, last_wait"
+CLAIM_ROWS = """(SELECT (j ->> 0)::bigint, (j ->> 1)::bigint, j -> 3, j -> 4, j -> 5, j -> 11,
+        j -> 16, rtrim(j ->> 17, ' 0123456789')
     FROM jsonb_array_elements({}::jsonb - 0) j) AS jobs ({})"""
 
 # This query reads internal tables, but only to decide when to compare. It ignores two kinds of
@@ -213,11 +215,12 @@ class Server:
             listed += [f"{k} => NULL" for k in CLAIM_ARGUMENTS if k not in arguments]
         source, columns = f"jobq.{function}({', '.join(listed)})", COLUMNS.get(function)
         if function == "_dequeue_any":
-            source = " ".join(CLAIM_ROWS.split()).format(source, DELIVERY)
+            source = " ".join(CLAIM_ROWS.split()).format(source, CLAIM_COLUMNS)
         if isinstance(expected, Refused):
             self.session.execute("SAVEPOINT refusal")
+        selected = CLAIM_COLUMNS if function == "_dequeue_any" else columns
         try:
-            rows = self.run(f"SELECT {columns} FROM {source}" if columns else f"SELECT {source}")
+            rows = self.run(f"SELECT {selected} FROM {source}" if columns else f"SELECT {source}")
         except psycopg2.Error as error:
             self.script[-1] += f" -- {error.pgcode}"
             if not isinstance(expected, Refused) or error.pgcode not in REFUSALS:
@@ -264,7 +267,7 @@ class Server:
         self.script.append(
             f"-- starts: {' '.join(str(self.named(row[0])) for row in rows) or None}"
         )
-        return [dict(zip(DELIVERY.split(", "), self.named(row))) for row in rows]
+        return [dict(zip(CLAIM_COLUMNS.split(", "), self.named(row))) for row in rows]
 
     def move_clock(self, minutes):
         self.minutes += minutes

@@ -1,6 +1,6 @@
 """SQL functions that are just alternative forms of the modeled functions."""
 
-from model import Model, Refused
+from model import Model, Refused, require
 
 
 class ModelWithVariants(Model):
@@ -29,6 +29,8 @@ class ModelWithVariants(Model):
         self.dequeue_any(rows, **options)
         for row in rows:
             self.leases[row["token"]].claim_id = claim_id
+            wait = self.jobs[row["job_id"]].last_wait
+            require(row["last_wait"] == wait, 20, f"{row['job_id']} must reach the wait {wait}")
 
     def _step(self, job_id, token, name, result, replace):
         self.step(job_id, token, name, result, "replace" if replace else "keep")

@@ -14,6 +14,7 @@ COLUMNS = {
     **{name: name for name in "job_id queue state payload name priority group_key".split()},
     "crashes": "coalesce(crashes, 0)",
     "outdated": "outdated",
+    "round": "round",
     "result": "result",
     "progress": "progress",
     "group_seq": "group_seq",
@@ -67,6 +68,7 @@ def check_job(model, job, row, source):
         rule=1,
     )
     same(f"in {source}, the outdated flag of {job.id}", row.outdated, job.outdated, rule=8)
+    same(f"in {source}, the round of {job.id}", row.round, job.round, rule=25)
     same(f"in {source}, the result of {job.id}", row.result, job.result, rule=1)
     same(f"in {source}, the progress of {job.id}", row.progress, job.progress, rule=5)
     if state in WAITING:

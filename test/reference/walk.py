@@ -396,4 +396,5 @@ def rule_of(function):
     """Returns the rule to cite when a function's result is wrong."""
     rules = {"enqueue": 8, "find_job": 8, "redrive": 7, "fail": 5, "complete": 3, "extend": 3}
     rules |= {"signal": 21, "suspend": 21, "step": 20, "await": 20, "unblock_group": 13}
+    rules |= {"continue_as_new": 25, "_start_step": 26}
     return rules.get(function.removesuffix("_many"), 1)
