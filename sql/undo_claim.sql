@@ -49,7 +49,7 @@ SELECT count(jobq.create_queue(on_crash, on_crash => on_crash))
 	FROM unnest('{auto,fail,retry}'::text[]) on_crash;
 SELECT count(jobq.enqueue(queue, max_attempts => n))
 	FROM unnest('{auto,fail,retry}'::text[]) queue, generate_series(1, 2) n;
-SELECT job ->> 8 AS on_crash, job -> 5 AS max_attempts, job -> -1 AS crash_uses_attempt
+SELECT job ->> 8 AS on_crash, job -> 5 AS max_attempts, job -> 15 AS crash_uses_attempt
 	FROM jsonb_array_elements(jobq._dequeue_any('{auto,fail,retry}', 6, NULL, NULL, NULL, NULL,
 		NULL, NULL, NULL, NULL, NULL)::jsonb - 0) job;
 

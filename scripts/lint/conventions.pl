@@ -500,7 +500,7 @@ sub events
 # should be a deliberate decision.
 sub interface
 {
-	my %most = (functions => 88, views => 15);
+	my %most = (functions => 89, views => 15);
 	my $script = join '', map { slurp($_) } glob 'src/sql/*.sql';
 	my $granted = join ' ', $script =~ /^GRANT SELECT ON ([^;]+) TO PUBLIC;/mg;
 	my %count = (

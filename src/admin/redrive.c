@@ -178,6 +178,7 @@ build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOri
 	slot_copy_attr(job, Anum_job_enqueued_by, dead, Anum_dead_letter_enqueued_by);
 	slot_copy_attr(job, Anum_job_batch, dead, Anum_dead_letter_batch);
 	slot_copy_attr(job, Anum_job_cost, dead, Anum_dead_letter_cost);
+	slot_copy_attr(job, Anum_job_round, dead, Anum_dead_letter_round);
 	slot_set(job, Anum_job_was_dead, BoolGetDatum(true));
 
 	origin->queue_name = state->queue->name;

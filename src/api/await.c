@@ -31,6 +31,7 @@
 #include "jobs/workflows/outcome.h"
 #include "jobs/workflows/step.h"
 #include "store/job_outcome.h"
+#include "store/store_entry_scan.h"
 #include "store/store_job.h"
 #include "store/store_lease.h"
 #include "store/store_lease_lock.h"
@@ -38,6 +39,7 @@
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_await);
+PG_FUNCTION_INFO_V1(jobq_discarded_child);
 
 /* Result columns of await(). */
 enum
@@ -239,7 +241,8 @@ jobq_await(PG_FUNCTION_ARGS)
 		set_awaited_flag(job_id);
 		enqueue_after_insert_rows(&deps, queue, &job_id, 1);
 	}
-	else if (finish_suspend_one(job_id, token, DT_NOEND))
+	else if (finish_suspend_one(job_id, token, DT_NOEND,
+								psprintf("job " INT64_FORMAT, n > 0 ? ids[0] : 0)))
 	{
 		dependency_delete_rows(job_id);
 		enqueue_after_insert_rows(&deps, queue, &job_id, 1);
@@ -250,4 +253,46 @@ jobq_await(PG_FUNCTION_ARGS)
 	store_release_snapshot(snapshot);
 	xact_call_end(false);
 	return (Datum) 0;
+}
+
+/*
+ * _discarded_child(job_id, token, job_ids): return the lowest ID that belongs to a dead child whose
+ * worker refused a retry, or null. A parent that fails because of that child is not retried either.
+ *
+ * Errors: 22004, 22023, JQ001.
+ */
+Datum
+jobq_discarded_child(PG_FUNCTION_ARGS)
+{
+	LeaseItem item = {0};
+	LeaseList list;
+	StoreTable *dead;
+	Snapshot snapshot;
+	int64 found = 0;
+	int64 *ids;
+	int n = 0;
+
+	(void) check_call_allowed("_discarded_child", CALL_USES_TOKEN);
+	item.job_id = arg_int64(fcinfo, 0, "job_id");
+	item.token = get_token_arg(fcinfo, 1);
+	ids = arg_sorted_unique_ids(fcinfo, 2, "job_ids", &n);
+	require_lease(&list, &item);
+	dead = store_open_read(TABLE_DEAD_LETTER);
+	store_ensure_read_slot(dead);
+	snapshot = store_get_snapshot();
+	for (int i = 0; i < n && found == 0; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (store_job_is_child(snapshot, item.job_id, ids[i]) &&
+			store_fetch_by_id(dead, INDEX_DEAD_LETTER_PKEY, snapshot, ids[i], dead->read_slot) &&
+			strcmp(TextDatumGetCString(slot_value(dead->read_slot, Anum_dead_letter_reason)),
+				   "rejected") == 0)
+			found = ids[i];
+	}
+	store_release_snapshot(snapshot);
+	store_close(dead);
+	lease_list_close(&list);
+	if (found == 0)
+		PG_RETURN_NULL();
+	return CStringGetTextDatum(psprintf(INT64_FORMAT, found));
 }

@@ -189,8 +189,7 @@ replace_key_owner(UniqueEnqueueState *state, Snapshot snapshot, int64 owner_id)
 			(void) outgoing_job_lock_and_outdate(state->tables.job, state->old_job, true);
 			break;
 		case JOB_REMOVE_OK:
-			if (!slot_bool(state->old_job, Anum_job_awaited) &&
-				!steps_or_waits_exist(queue, owner_id))
+			if (!steps_workflow_has_begun(queue, state->old_job))
 			{
 				replace_job_content(state, &location);
 				return ENQUEUE_REPLACED;

@@ -9,6 +9,7 @@ extern TimestampTz extend_job_lease(int64 job_id, int64 token, int64 lease_usecs
 extern LeaseItemStatus extend_peek_status(int64 job_id, int64 token);
 extern void require_lease_and_lock_job(int64 job_id, int64 token);
 extern void require_lease(LeaseList *list, LeaseItem *item);
+extern QueueInfo *require_lease_queue(LeaseList *list, LeaseItem *item);
 extern void check_step_write_result(StepWriteResult result, int64 job_id, const QueueInfo *queue);
 
 #endif

@@ -11,6 +11,6 @@ extern void finish_handler_run(int64 job_id, int64 token, Jsonb *result, Timesta
 extern void finish_fail_one(int64 job_id, int64 token, const text *error);
 extern void finish_release_one(int64 job_id, int64 token);
 extern bool finish_delay_one(int64 job_id, int64 token, int64 delay_usecs);
-extern bool finish_suspend_one(int64 job_id, int64 token, TimestampTz until);
+extern bool finish_suspend_one(int64 job_id, int64 token, TimestampTz until, const char *wait);
 
 #endif

@@ -31,6 +31,7 @@
 #include "base/counters.h"
 #include "base/debug.h"
 #include "base/limits.h"
+#include "cache/handler_cache.h"
 #include "cache/privileges.h"
 #include "cache/queue_cache.h"
 #include "jobs/claims/late_completion.h"
@@ -40,6 +41,7 @@
 #include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "jobs/workflows/step.h"
+#include "shmem/executor_slots.h"
 #include "store/job_outcome.h"
 #include "store/store_finished.h"
 #include "store/store_lease.h"
@@ -53,6 +55,7 @@ static bool
 is_unstarted(const FinishRequest *request)
 {
 	return request->action == FINISH_RELEASE && request->suspend_until == 0 &&
+		   request->next_round == NULL &&
 		   (request->delay_usecs == 0 || request->lacks != LACKS_NOTHING);
 }
 
@@ -129,6 +132,7 @@ static void
 suspend_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 			const JobAttempt *attempt, GroupReleaseState *release, int position)
 {
+	store_job_set_last_wait(tables->job, job, request->wait);
 	if (TIMESTAMP_IS_NOEND(request->suspend_until))
 		store_job_set_awaiting(tables->job, job, tables->now);
 	if (release && !queue->pass_on_retry)
@@ -142,6 +146,46 @@ suspend_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, T
 					   ? EVENT_NO_DELAY
 					   : Max(request->suspend_until - tables->now, 0),
 				   NULL);
+}
+
+/*
+ * Requeue a job for its next round. It holds up its group just as a suspended job does.
+ *
+ * An in-database handler runs with its own role's privileges, so only a producer, or the executor
+ * itself, may choose its input.
+ */
+static void
+continue_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+			 GroupReleaseState *release, int position)
+{
+	TimestampTz visible_at = timestamp_add(tables->now, request->delay_usecs);
+
+	if ((request->next_round->payload || request->next_round->headers) &&
+		!executor_slot_am_executor() && handler_count(queue) > 0)
+		(void) privileges_require_queue(cstring_to_text(queue->name), PRIVILEGE_ENQUEUE);
+	queue_check_json(queue, request->next_round->payload, "payload");
+	queue_check_json(queue, request->next_round->headers, "headers");
+	round_advance(tables->job, job, request->next_round);
+	if (release && !queue->pass_on_retry)
+		group_lease_requeue_job(release, position, job, 0, visible_at, false);
+	else
+		transition_to_waiting(tables, queue, job, 0, visible_at, false);
+	event_emit_job(queue, EVENT_WAITING, job, 0,
+				   request->delay_usecs > 0 ? request->delay_usecs : EVENT_NO_DELAY, NULL);
+}
+
+/* Apply a FINISH_RELEASE request to a job. "release" is NULL for an ungrouped job. */
+static void
+return_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+		   const JobAttempt *attempt, GroupReleaseState *release, int position)
+{
+	maybe_reset_crash_count(request, tables, job);
+	if (request->next_round)
+		continue_job(request, tables, queue, job, release, position);
+	else if (request->suspend_until != 0)
+		suspend_job(request, tables, queue, job, attempt, release, position);
+	else
+		release_job(request, tables, queue, job, attempt, release, position);
 }
 
 static int
@@ -233,11 +277,7 @@ finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, Tup
 		status = cancel_job(tables, queue, job, item, &attempt);
 	else if (request->action == FINISH_RELEASE)
 	{
-		maybe_reset_crash_count(request, tables, job);
-		if (request->suspend_until != 0)
-			suspend_job(request, tables, queue, job, &attempt, NULL, 0);
-		else
-			release_job(request, tables, queue, job, &attempt, NULL, 0);
+		return_job(request, tables, queue, job, &attempt, NULL, 0);
 		status = ITEM_OK;
 	}
 	else
@@ -265,13 +305,8 @@ finish_group_job(const FinishRequest *request, GroupReleaseState *release, Tuple
 		return cancel_job(release->tables, release->queue, job, item, &attempt);
 	if (request->action == FINISH_RELEASE)
 	{
-		maybe_reset_crash_count(request, release->tables, job);
-		if (request->suspend_until != 0)
-			suspend_job(request, release->tables, release->queue, job, &attempt, release,
-						item->position);
-		else
-			release_job(request, release->tables, release->queue, job, &attempt, release,
-						item->position);
+		return_job(request, release->tables, release->queue, job, &attempt, release,
+				   item->position);
 		return ITEM_OK;
 	}
 	switch (group_lease_fail_job(release, item->position, job, &attempt, item->failure))

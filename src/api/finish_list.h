@@ -5,6 +5,7 @@
 #include "datatype/timestamp.h"
 
 #include "jobs/claims/lease.h"
+#include "jobs/workflows/round.h"
 #include "store/store_job.h"
 
 typedef enum FinishAction
@@ -18,10 +19,12 @@ typedef enum FinishAction
 typedef struct FinishRequest
 {
 	FinishAction action;
-	int64 delay_usecs;         /* release: delay before the jobs can run again */
-	const text *reason;        /* release: the worker's explanation, or NULL */
-	WorkerLacks lacks;         /* release: what keeps the worker from running the jobs */
-	TimestampTz suspend_until; /* release: if nonzero, suspend the job until this time */
+	int64 delay_usecs;           /* release: delay before the jobs can run again */
+	const text *reason;          /* release: the worker's explanation, or NULL */
+	WorkerLacks lacks;           /* release: what keeps the worker from running the jobs */
+	TimestampTz suspend_until;   /* release: if nonzero, suspend the job until this time */
+	const text *wait;            /* release: describes the wait that suspends the job */
+	const NextRound *next_round; /* release: if not NULL, the job continues as new */
 
 	/*
 	 * For FINISH_COMPLETE, the time when the in-database handler started, which is later than the

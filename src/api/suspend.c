@@ -188,9 +188,11 @@ try_suspend(void *arg)
 	}
 	signal_register_wait(state->queue_id, state->token, state->wait, inbox_locked);
 	if (state->wait->outcome == SIGNAL_WAITING)
-		state->cancelled = inbox_locked
-							   ? !finish_suspend_one(job_id, state->token, state->wait->deadline)
-							   : !finish_delay_one(job_id, state->token, SUSPEND_RETRY_DELAY_USECS);
+		state->cancelled =
+			inbox_locked
+				? !finish_suspend_one(job_id, state->token, state->wait->deadline,
+									  psprintf("wait \"%s\"", text_to_cstring(state->wait->name)))
+				: !finish_delay_one(job_id, state->token, SUSPEND_RETRY_DELAY_USECS);
 	return true;
 }
 
@@ -314,7 +316,7 @@ typedef struct SignalTarget
 
 /*
  * Return true if the target job is past its TTL and not active, so it will never run again. A job
- * with steps is marked dead instead, and can be retried.
+ * with steps or rounds is marked dead instead, and can be retried.
  */
 static bool
 target_has_expired(SignalTarget *target, Snapshot snapshot)
@@ -325,7 +327,8 @@ target_has_expired(SignalTarget *target, Snapshot snapshot)
 	int position;
 	bool active;
 
-	if (!job_ttl_expired(target->job_slot, &now) || steps_exist(target->queue, target->job_id))
+	if (!job_ttl_expired(target->job_slot, &now) ||
+		steps_or_rounds_done(target->queue, target->job_slot))
 		return false;
 	leases = store_open_read(TABLE_LEASE);
 	active = store_lease_find_by_job(leases, snapshot, target->job_slot, &lease, &position);

@@ -15,6 +15,7 @@
 #define JOBQ_MAX_DEQUEUE_QUEUES 1000 /* names per dequeue_any() call */
 #define JOBQ_MAX_STEPS 1000          /* completed steps per job */
 #define JOBQ_MAX_SIGNALS 1000        /* signals per job */
+#define JOBQ_MAX_SIGNAL_KEYS 1000    /* signals of earlier rounds that a job remembers */
 /*
  * Maximum number of waits per job, including sleeps. This exceeds JOBQ_MAX_SIGNALS, so that a job
  * that waits for every signal still has some waits left for sleeping.

@@ -234,6 +234,7 @@ begin_history_row(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 	slot_copy_attr(slot, Anum_history_batch, job, Anum_job_batch);
 	slot_copy_attr(slot, Anum_history_crashes, job, Anum_job_crashes);
 	slot_copy_attr(slot, Anum_history_cost, job, Anum_job_cost);
+	slot_copy_attr(slot, Anum_history_round, job, Anum_job_round);
 	slot_set(slot, Anum_history_finished, TimestampTzGetDatum(tables->now));
 	slot_set(slot, Anum_history_expiry, TimestampTzGetDatum(expiry));
 	slot_set(slot, Anum_history_attempt, Int32GetDatum(attempt->number));
@@ -391,6 +392,7 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 	slot_copy_attr(job, Anum_job_batch, dead, Anum_dead_letter_batch);
 	slot_copy_attr(job, Anum_job_crashes, dead, Anum_dead_letter_crashes);
 	slot_copy_attr(job, Anum_job_cost, dead, Anum_dead_letter_cost);
+	slot_copy_attr(job, Anum_job_round, dead, Anum_dead_letter_round);
 	slot_set(job, Anum_job_was_dead, BoolGetDatum(true));
 	ExecStoreVirtualTuple(job);
 	xact_add_to_counter(queue, COUNT_DEAD, -1);
@@ -632,6 +634,7 @@ add_dead_letter(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int at
 	slot_copy_attr(slot, Anum_dead_letter_dependent, job, Anum_job_dependent);
 	slot_copy_attr(slot, Anum_dead_letter_left_token, job, Anum_job_left_token);
 	slot_copy_attr(slot, Anum_dead_letter_cost, job, Anum_job_cost);
+	slot_copy_attr(slot, Anum_dead_letter_round, job, Anum_job_round);
 	move_failures(slot, Anum_dead_letter_failures, DatumGetInt64(slot_value(job, Anum_job_id)),
 				  true);
 	if (!steps->steps_isnull)
@@ -678,17 +681,18 @@ mark_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAtt
 /*
  * End a waiting job whose TTL has passed. "attempts" is the number of attempts so far.
  *
- * A job that has saved a step has done part of its work, and someone has to finish or undo it. So
- * it is marked dead, which keeps its steps, and outdated, so that a bulk redrive doesn't run it.
+ * A job that has saved a step or continued as new has done part of its work, and someone has to
+ * finish or undo it. So it is marked dead, which keeps its steps, and outdated, so that a bulk
+ * redrive doesn't run it.
  */
 void
 transition_expire(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int32 attempts)
 {
 	JobAttempt attempt = {.number = attempts};
 
-	if (steps_exist(queue, DatumGetInt64(slot_value(job, Anum_job_id))))
+	if (steps_or_rounds_done(queue, job))
 		mark_dead(tables, queue, job, &attempt, "expired",
-				  cstring_to_text("the workflow's TTL passed after it had saved a step"), NULL,
+				  cstring_to_text("the workflow's TTL passed after it had done some work"), NULL,
 				  true);
 	else
 		(void) transition_finish(tables, queue, job, OUTCOME_EXPIRED, &attempt);

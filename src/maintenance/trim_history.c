@@ -338,7 +338,7 @@ trim_daily(DbSlot *db)
 	static SpiStatement delete_signals = {
 		.sql = "DELETE FROM jobq_internal.step"
 			   " WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq_internal.step s"
-			   " WHERE kind IN ('i', 'm', 'w') AND at < $1"
+			   " WHERE kind IN ('i', 'k', 'm', 'w') AND at < $1"
 			   " AND NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = s.job_id)"
 			   " AND NOT EXISTS (SELECT FROM jobq_internal.dead_letter d WHERE d.id = s.job_id)"
 			   " LIMIT 1000 FOR UPDATE SKIP LOCKED))",

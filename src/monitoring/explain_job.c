@@ -254,7 +254,10 @@ describe_unused_attempts(ExplainJobState *es)
 {
 	if (get_int_column(es, JOB_CRASHES) > 0)
 		return;
-	if (!slot_attisnull(es->job->slot, Anum_job_left_token))
+	if (get_int_column(es, JOB_ROUND) > 1)
+		add_reason(es, "attempts", "It has continued as new, and has used no attempt in round %d.",
+				   get_int_column(es, JOB_ROUND));
+	else if (!slot_attisnull(es->job->slot, Anum_job_left_token))
 		add_reason(es, "returned", "A worker snoozed or released it, without using an attempt.");
 	else if (!slot_bool(es->job->slot, Anum_job_was_dead))
 		add_reason(es, "attempts", "It has not started yet.");

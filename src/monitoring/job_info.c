@@ -138,7 +138,7 @@ set_last_error(JobInfo *info)
 static void
 set_common_columns(JobInfo *info, int queue_id, int created, int max_attempts, int priority,
 				   int name, int group_key, int unique_key, int payload, int headers, int crashes,
-				   int cost)
+				   int cost, int round)
 {
 	info->queue_id = DatumGetInt32(info->slot->tts_values[queue_id - 1]);
 	info->queue = queue_by_id(info->queue_id);
@@ -156,6 +156,7 @@ set_common_columns(JobInfo *info, int queue_id, int created, int max_attempts, i
 	copy_column(info, JOB_HEADERS, headers);
 	set_value(info, JOB_CRASHES, Int32GetDatum(slot_int32_or_zero(info->slot, crashes)));
 	set_value(info, JOB_COST, Int32GetDatum(slot_job_cost(info->slot, cost)));
+	set_value(info, JOB_ROUND, Int32GetDatum(slot_job_round(info->slot, round)));
 }
 
 /* Look for the job's ticket in TABLE_READY or TABLE_DELAYED. Returns false if not found. */
@@ -352,7 +353,8 @@ load_live_job(JobInfo *info, Snapshot snapshot)
 	slot_getallattrs(info->slot);
 	set_common_columns(info, Anum_job_queue_id, Anum_job_created, Anum_job_max_attempts,
 					   Anum_job_priority, Anum_job_name, Anum_job_group_key, Anum_job_unique_key,
-					   Anum_job_payload, Anum_job_headers, Anum_job_crashes, Anum_job_cost);
+					   Anum_job_payload, Anum_job_headers, Anum_job_crashes, Anum_job_cost,
+					   Anum_job_round);
 	info->enqueued_by = slot_text(info->slot, Anum_job_enqueued_by);
 	copy_column(info, JOB_EXPIRES, Anum_job_expires);
 	last_failed_attempt = read_failures(info, snapshot);
@@ -383,11 +385,11 @@ load_live_job(JobInfo *info, Snapshot snapshot)
 static void
 set_dead_letter_columns(JobInfo *info)
 {
-	set_common_columns(info, Anum_dead_letter_queue_id, Anum_dead_letter_created,
-					   Anum_dead_letter_max_attempts, Anum_dead_letter_priority,
-					   Anum_dead_letter_name, Anum_dead_letter_group_key,
-					   Anum_dead_letter_unique_key, Anum_dead_letter_payload,
-					   Anum_dead_letter_headers, Anum_dead_letter_crashes, Anum_dead_letter_cost);
+	set_common_columns(
+		info, Anum_dead_letter_queue_id, Anum_dead_letter_created, Anum_dead_letter_max_attempts,
+		Anum_dead_letter_priority, Anum_dead_letter_name, Anum_dead_letter_group_key,
+		Anum_dead_letter_unique_key, Anum_dead_letter_payload, Anum_dead_letter_headers,
+		Anum_dead_letter_crashes, Anum_dead_letter_cost, Anum_dead_letter_round);
 	info->enqueued_by = slot_text(info->slot, Anum_dead_letter_enqueued_by);
 	copy_column(info, JOB_ATTEMPT, Anum_dead_letter_attempt);
 	if (info->queue)
@@ -415,7 +417,7 @@ set_history_columns(JobInfo *info)
 	set_common_columns(info, Anum_history_queue_id, Anum_history_created, Anum_history_max_attempts,
 					   Anum_history_priority, Anum_history_name, Anum_history_group_key,
 					   Anum_history_unique_key, Anum_history_payload, Anum_history_headers,
-					   Anum_history_crashes, Anum_history_cost);
+					   Anum_history_crashes, Anum_history_cost, Anum_history_round);
 	info->enqueued_by = slot_text(info->slot, Anum_history_enqueued_by);
 	copy_column(info, JOB_ATTEMPT, Anum_history_attempt);
 	copy_column(info, JOB_WORKER, Anum_history_worker);

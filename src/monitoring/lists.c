@@ -196,7 +196,6 @@ emit_job_row(ReturnSetInfo *rsinfo, uint64 row)
 
 	memset(nulls, true, sizeof(nulls));
 	values[JOB_CREATED] = spi_value(row, PAGE_ENQUEUED_AT, &nulls[JOB_CREATED]);
-	values[NUM_JOB_COLUMNS] = spi_value(row, PAGE_NEXT, &nulls[NUM_JOB_COLUMNS]);
 	if (!no_job)
 		job = job_info_find_unchecked(DatumGetInt64(id), no_token ? 0 : DatumGetInt64(token),
 									  GetActiveSnapshot());
@@ -205,6 +204,10 @@ emit_job_row(ReturnSetInfo *rsinfo, uint64 row)
 		memcpy(values, job->values, sizeof(job->values));
 		memcpy(nulls, job->nulls, sizeof(job->nulls));
 	}
+	/* New columns go last, so the cursor precedes JOB_ROUND. */
+	values[JOB_ROUND + 1] = values[JOB_ROUND];
+	nulls[JOB_ROUND + 1] = nulls[JOB_ROUND];
+	values[JOB_ROUND] = spi_value(row, PAGE_NEXT, &nulls[JOB_ROUND]);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	if (job)
 		job_info_free(job);

@@ -153,7 +153,8 @@ SELECT u.job_id, u.queue, u.state, u.name, u.priority, u.group_key, u.attempt,
 			'finished_at', f.at, 'worker', f.worker, 'error', f.error) ORDER BY f.attempt)
 		FROM jobq_internal.failure f WHERE f.job_id = u.job_id)) AS failures,
 	u.deadline, u.reason, u.outdated, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
-	u.group_seq, coalesce(u.crashes, 0) AS crashes, coalesce(u.cost, 1) AS cost
+	u.group_seq, coalesce(u.crashes, 0) AS crashes, coalesce(u.cost, 1) AS cost,
+	coalesce(u.round, 1) AS round
 FROM (
 	-- New jobs, which have never been attempted and so have no failures.
 	SELECT j.id AS job_id, j.queue_id, 'ready'::text AS state, j.name, j.priority::int AS priority,
@@ -164,7 +165,7 @@ FROM (
 		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
 		false AS outdated, j.unique_key, j.expires, j.enqueued_by,
 		NULL::bigint AS group_seq, j.crashes, j.cost,
-		q.name AS queue, q.max_attempts AS queue_attempts
+		q.name AS queue, q.max_attempts AS queue_attempts, j.round
 	FROM jobq_internal.job j
 		JOIN jobq_internal.ready r ON r.queue_id = j.queue_id AND r.lane = 1
 			AND r.priority = j.priority
@@ -178,7 +179,7 @@ FROM (
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
-		q.name, q.max_attempts
+		q.name, q.max_attempts, j.round
 	FROM jobq_internal.job j
 		JOIN jobq_internal.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
 		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
@@ -191,7 +192,7 @@ FROM (
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes, j.cost,
-		q.name, q.max_attempts
+		q.name, q.max_attempts, j.round
 	FROM jobq_internal.job j
 		JOIN jobq_internal.group_backlog n ON n.job_id = j.id
 		JOIN (SELECT text 'ready' UNION ALL SELECT text 'delayed' UNION ALL SELECT text 'suspended')
@@ -209,7 +210,7 @@ FROM (
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
-		q.name, q.max_attempts
+		q.name, q.max_attempts, j.round
 	FROM jobq_internal.joining() g (job_id)
 		JOIN jobq_internal.job j ON j.id = g.job_id
 		LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
@@ -222,7 +223,7 @@ FROM (
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
-		q.name, q.max_attempts
+		q.name, q.max_attempts, j.round
 	FROM jobq_internal.job j
 		JOIN jobq_internal.delayed d ON d.job_id = j.id
 		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
@@ -238,7 +239,7 @@ FROM (
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
-		q.name, q.max_attempts
+		q.name, q.max_attempts, j.round
 	FROM jobq_internal.job j
 		JOIN jobq_internal.delayed d ON d.job_id = j.id
 		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
@@ -257,7 +258,7 @@ FROM (
 			OR j.outdated IS TRUE OR j.cancel_requested IS TRUE,
 		j.unique_key, j.expires, j.enqueued_by,
 		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes, j.cost,
-		q.name, q.max_attempts
+		q.name, q.max_attempts, j.round
 	FROM jobq_internal.live_lease l
 		-- IS NOT TRUE keeps the planner from scanning the lease index by token once per job.
 		JOIN jobq_internal.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE
@@ -268,7 +269,7 @@ FROM (
 		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
 		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
 		h.enqueued_by, NULL, h.crashes, h.cost,
-		q.name, q.max_attempts
+		q.name, q.max_attempts, h.round
 	FROM jobq_internal.history h
 		JOIN (SELECT "char" 'c', text 'completed' UNION ALL SELECT "char" 'x', text 'cancelled'
 			UNION ALL SELECT "char" 'e', text 'expired')
@@ -280,7 +281,7 @@ FROM (
 		d.last_error, d.created, d.started, d.died, d.payload, d.headers,
 		NULL, d.failures, NULL, d.reason, d.outdated, d.unique_key, NULL,
 		d.enqueued_by, NULL, d.crashes, d.cost,
-		q.name, q.max_attempts
+		q.name, q.max_attempts, d.round
 	FROM jobq_internal.dead_letter d
 		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 ) u;
@@ -298,7 +299,7 @@ SELECT j.job_id, j.queue, j.state, j.name, j.group_key, j.attempt, j.max_attempt
 	j.priority,
 	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.headers END AS headers,
 	j.lease_until AS lease_expires_at, j.unique_key, j.expires AS expires_at, j.group_seq,
-	j.crashes, j.cost, j.outdated
+	j.crashes, j.cost, j.outdated, j.round
 FROM jobq_internal.job_full j
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
@@ -319,6 +320,9 @@ COMMENT ON COLUMN jobq.jobs.attempt IS
 COMMENT ON COLUMN jobq.jobs.max_attempts IS
 'The attempt number at which a failure marks the job dead. This is the job''s or queue''s
 max_attempts, plus any attempts that crashed or preceded the latest new workflow step.';
+COMMENT ON COLUMN jobq.jobs.round IS
+'Starts at 1, and increases with each continue_as_new(). Attempts, failures and steps are those of
+the current round.';
 COMMENT ON COLUMN jobq.jobs.crashes IS
 'Number of consecutive times a worker lost the job without reporting an outcome. At 2 it is a
 suspected poison job, and at 5 it is marked dead.';
@@ -356,7 +360,7 @@ CREATE FUNCTION jobq.job(job_id bigint)
 		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
 		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
 		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
-		group_seq bigint, crashes int, cost int, outdated boolean)
+		group_seq bigint, crashes int, cost int, outdated boolean, round int)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
 COMMENT ON FUNCTION jobq.job IS
 'Looks up a job by ID, in any state. Returns no row if the job never existed or has left the
@@ -411,7 +415,7 @@ CREATE FUNCTION jobq.list_jobs(queue text, state text DEFAULT 'all', start_after
 		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
 		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
 		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
-		group_seq bigint, crashes int, cost int, outdated boolean, next text)
+		group_seq bigint, crashes int, cost int, outdated boolean, next text, round int)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq.list_jobs IS
 'Searches a queue''s jobs, one page at a time. Returns the columns of job(), plus a pagination
@@ -454,7 +458,7 @@ CREATE FUNCTION jobq._list_jobs(queue text, state text DEFAULT 'all', start_afte
 		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
 		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
 		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
-		group_seq bigint, crashes int, cost int, outdated boolean, next text)
+		group_seq bigint, crashes int, cost int, outdated boolean, next text, round int)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq._list_jobs IS
 'Internal: like list_jobs(), with one more filter. has_fields is a JSON object that maps dotted

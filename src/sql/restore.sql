@@ -91,7 +91,7 @@ ALTER TABLE jobq_internal.group_backlog ADD CONSTRAINT well_formed CHECK (
 ALTER TABLE jobq_internal.blocked_group
 	ADD CONSTRAINT well_formed CHECK (reason IN ('paused', 'blocked'));
 ALTER TABLE jobq_internal.step ADD CONSTRAINT well_formed CHECK (
-	kind IN ('p', 's', 'i', 'm', 'w', 'c', 'l') AND outcome IN ('s', 't'));
+	kind IN ('p', 's', 'a', 'i', 'm', 'k', 'w', 'c', 'l') AND outcome IN ('s', 't'));
 ALTER TABLE jobq_internal.dead_letter ADD CONSTRAINT well_formed CHECK (
 	reason IN ('max_attempts', 'rejected', 'crashed', 'expired', 'lease_expired',
 		'claim_rolled_back'));

@@ -73,7 +73,7 @@ Result:
 - woken: The job was waiting for this signal and will resume.
 - kept: The signal is saved until the job waits for it.
 - duplicate: The job already received a signal with this name and unique_key, whether or not it has
-  read it.
+  read it. Of the signals that earlier rounds have read, the last 1,000 with a key count.
 - not_found: No unfinished or dead job has this ID, or you have no privilege on its queue.
 
 As with cancel(), you need `manage` on the queue or must be the role that enqueued the job. If you
@@ -132,6 +132,36 @@ Errors:
 - 42704 if an awaited job has not been committed yet.
 - 42501 if you cannot read an awaited job.
 - 0A000 if this job is in a FIFO group and on_retry is `hold`.
+- Any error from release().';
+
+CREATE FUNCTION jobq.continue_as_new(job_id bigint, token bigint, payload jsonb DEFAULT NULL,
+	delay interval DEFAULT NULL, headers jsonb DEFAULT NULL)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_continue_as_new';
+COMMENT ON FUNCTION jobq.continue_as_new IS
+'Ends a running job''s current round, so that a workflow can run forever without reaching a limit.
+The job gives up its lease, and starts its next round with no steps, waits, progress or failures,
+and with all of its attempts.
+
+Arguments:
+- payload, headers: The next round''s payload and headers. Default: unchanged.
+- delay: How long to wait before the next round. Default: none.
+
+Result:
+- continued: The lease was released. Stop working on the job.
+- cancelled: The job was cancelled or replaced, and is now finished. Stop working on it.
+
+The job keeps its ID, unique key, unread signals, log and TTL, and whatever waits for it keeps
+waiting. It holds up its FIFO group unless on_retry is `pass`. Unfinished child jobs keep running,
+and cancel() still reaches them.
+
+Signals that the job has read are deleted. It remembers the name and unique_key of the last 1,000
+that had a key, so that signal() still recognizes a duplicate.
+
+Errors:
+- JQ004 if `payload` or `headers` is too large.
+- 22023 if `headers` is not an object.
+- 42501 if you change either without the `enqueue` privilege, and the queue has an in-database
+  handler. The handler itself needs no such privilege.
 - Any error from release().';
 
 CREATE VIEW jobq.steps WITH (security_barrier) AS

@@ -616,11 +616,11 @@ BEGIN ATOMIC
 	FROM jobq_internal.step p
 		LEFT JOIN jobq_internal.job j ON j.id = p.job_id
 	-- A signal that races with the job finishing can leave orphaned rows behind temporarily.
-	WHERE (j.id IS NULL AND p.kind NOT IN ('i', 'm', 'w'))
-		OR p.kind NOT IN ('p', 's', 'i', 'm', 'w', 'c', 'l')
+	WHERE (j.id IS NULL AND p.kind NOT IN ('i', 'k', 'm', 'w'))
+		OR p.kind NOT IN ('p', 's', 'a', 'i', 'm', 'k', 'w', 'c', 'l')
 		OR (p.kind IN ('c', 'i', 'p')) <> (p.name = '')
-		OR (p.kind IN ('c', 'l', 'p') AND p.value IS NULL)
-		OR (p.kind = 'c' AND jsonb_typeof(p.value) <> 'number')
+		OR (p.kind IN ('a', 'c', 'l', 'p') AND p.value IS NULL)
+		OR (p.kind IN ('a', 'c') AND jsonb_typeof(p.value) <> 'number')
 		OR (p.kind = 'l' AND p.name IS DISTINCT FROM lpad(p.value ->> 'last_line', 19, '0'))
 		OR (p.kind <> 'w' AND num_nonnulls(p.until, p.outcome, p.names) > 0)
 		OR (p.kind = 'w'

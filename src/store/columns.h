@@ -35,7 +35,9 @@ enum
 	Anum_job_no_transaction,
 	Anum_job_was_dead,
 	Anum_job_unstarted,
-	Natts_job = Anum_job_unstarted
+	Anum_job_round,
+	Anum_job_last_wait,
+	Natts_job = Anum_job_last_wait
 };
 
 enum
@@ -307,7 +309,8 @@ enum
 	Anum_dead_letter_dependent,
 	Anum_dead_letter_awaited,
 	Anum_dead_letter_left_token,
-	Natts_dead_letter = Anum_dead_letter_left_token
+	Anum_dead_letter_round,
+	Natts_dead_letter = Anum_dead_letter_round
 };
 enum
 {
@@ -342,7 +345,8 @@ enum
 	Anum_history_timeout,
 	Anum_history_group_lease,
 	Anum_history_dependent,
-	Natts_history = Anum_history_dependent
+	Anum_history_round,
+	Natts_history = Anum_history_round
 };
 
 /* Per-table index numbers. The order must match table_names in installation.c. */

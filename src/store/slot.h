@@ -62,6 +62,16 @@ slot_job_cost(TupleTableSlot *slot, int attnum)
 	return isnull ? 1 : Max(DatumGetInt32(value), 0);
 }
 
+/* Return a job's round, treating NULL as 1. */
+static inline int32
+slot_job_round(TupleTableSlot *slot, int attnum)
+{
+	bool isnull;
+	Datum value = slot_datum(slot, attnum, &isnull);
+
+	return isnull ? 1 : DatumGetInt32(value);
+}
+
 /*
  * Was this tuple inserted by the current transaction? The slot must hold a tuple read from a table.
  * We can't use the xmin system column, because a frozen tuple keeps its raw xmin, which could match

@@ -22,6 +22,7 @@ typedef struct ColumnUpdate
 {
 	int column;
 	Datum value;
+	bool isnull;
 } ColumnUpdate;
 
 /* Update n columns, then advance the command counter so that the row can be updated again. */
@@ -35,7 +36,10 @@ update_columns(StoreTable *t, TupleTableSlot *job, const ColumnUpdate *values, i
 		store_report_corrupt_job(id, "was deleted, but its lease still exists");
 	row = store_copy_to_insert_slot(t, job, Natts_job);
 	for (int i = 0; i < n; i++)
+	{
 		slot_set(row, values[i].column, values[i].value);
+		row->tts_isnull[values[i].column - 1] = values[i].isnull;
+	}
 	if (store_update_guarded(t, id, &job->tts_tid, row) != TM_Ok)
 		elog(ERROR, "job " INT64_FORMAT " was concurrently modified while locked", id);
 	ExecMaterializeSlot(row); /* its datums still point into the old tuple */
@@ -51,8 +55,8 @@ update_columns(StoreTable *t, TupleTableSlot *job, const ColumnUpdate *values, i
 void
 store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token, bool unstarted)
 {
-	ColumnUpdate values[] = {{Anum_job_left_token, Int64GetDatum(token)},
-							 {Anum_job_unstarted, BoolGetDatum(unstarted)}};
+	ColumnUpdate values[] = {{Anum_job_left_token, Int64GetDatum(token), false},
+							 {Anum_job_unstarted, BoolGetDatum(unstarted), false}};
 
 	update_columns(t, job, values, lengthof(values));
 }
@@ -85,14 +89,14 @@ void
 store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column)
 {
 	if (!slot_bool(job, column))
-		update_columns(t, job, &(ColumnUpdate){column, BoolGetDatum(true)}, 1);
+		update_columns(t, job, &(ColumnUpdate){column, BoolGetDatum(true), false}, 1);
 }
 
 /* Set a pending job's earliest start time. */
 void
 store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at)
 {
-	update_columns(t, job, &(ColumnUpdate){Anum_job_run_at, TimestampTzGetDatum(run_at)}, 1);
+	update_columns(t, job, &(ColumnUpdate){Anum_job_run_at, TimestampTzGetDatum(run_at), false}, 1);
 }
 
 /* Record which worker returned the job and why, along with its new ticket's timestamp. */
@@ -100,10 +104,11 @@ void
 store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned, WorkerLacks lacked,
 					   TimestampTz since)
 {
-	ColumnUpdate values[] = {{Anum_job_run_at, TimestampTzGetDatum(since)},
-							 {Anum_job_returned, PointerGetDatum(returned)},
-							 {Anum_job_no_handler, BoolGetDatum(lacked == LACKS_HANDLER)},
-							 {Anum_job_no_transaction, BoolGetDatum(lacked == LACKS_TRANSACTION)}};
+	ColumnUpdate values[] = {
+		{Anum_job_run_at, TimestampTzGetDatum(since), false},
+		{Anum_job_returned, PointerGetDatum(returned), false},
+		{Anum_job_no_handler, BoolGetDatum(lacked == LACKS_HANDLER), false},
+		{Anum_job_no_transaction, BoolGetDatum(lacked == LACKS_TRANSACTION), false}};
 
 	update_columns(t, job, values, lengthof(values));
 }
@@ -112,9 +117,9 @@ store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
 void
 store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now)
 {
-	ColumnUpdate values[] = {{Anum_job_after_dead, CharGetDatum(AFTER_DEAD_RUN)},
-							 {Anum_job_awaited, BoolGetDatum(true)},
-							 {Anum_job_run_at, TimestampTzGetDatum(now)}};
+	ColumnUpdate values[] = {{Anum_job_after_dead, CharGetDatum(AFTER_DEAD_RUN), false},
+							 {Anum_job_awaited, BoolGetDatum(true), false},
+							 {Anum_job_run_at, TimestampTzGetDatum(now), false}};
 	bool no_policy;
 	bool no_start;
 	Datum policy = slot_datum(job, Anum_job_after_dead, &no_policy);
@@ -134,12 +139,44 @@ void
 store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes, int extra_free_attempts)
 {
 	ColumnUpdate values[] = {
-		{Anum_job_crashes, Int32GetDatum(crashes)},
+		{Anum_job_crashes, Int32GetDatum(crashes), false},
 		{Anum_job_free_attempts,
-		 Int32GetDatum(slot_int32_or_zero(job, Anum_job_free_attempts) + extra_free_attempts)}};
+		 Int32GetDatum(slot_int32_or_zero(job, Anum_job_free_attempts) + extra_free_attempts),
+		 false}};
 
 	if (crashes != slot_int32_or_zero(job, Anum_job_crashes) || extra_free_attempts != 0)
 		update_columns(t, job, values, lengthof(values));
+}
+
+/* Record the wait that is suspending a job. NULL forgets it, and skips the update if possible. */
+void
+store_job_set_last_wait(StoreTable *t, TupleTableSlot *job, const text *wait)
+{
+	if (wait || !slot_attisnull(job, Anum_job_last_wait))
+		update_columns(t, job, &(ColumnUpdate){Anum_job_last_wait, PointerGetDatum(wait), !wait},
+					   1);
+}
+
+/* Advance a job's round and reset its counters. A NULL payload or headers keeps the old value. */
+void
+store_job_next_round(StoreTable *t, TupleTableSlot *job, const Jsonb *payload, const Jsonb *headers)
+{
+	int32 round = slot_job_round(job, Anum_job_round);
+	ColumnUpdate values[6] = {{Anum_job_round, Int32GetDatum(round + 1), false},
+							  {Anum_job_crashes, 0, true},
+							  {Anum_job_free_attempts, 0, true},
+							  {Anum_job_last_wait, 0, true}};
+	int n = 4;
+
+	if (round == PG_INT32_MAX)
+		ereport(ERROR, (errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+						errmsg("job has reached the limit of %d rounds", round),
+						errhint("Enqueue a new job to continue the work.")));
+	if (payload)
+		values[n++] = (ColumnUpdate){Anum_job_payload, PointerGetDatum(payload), false};
+	if (headers)
+		values[n++] = (ColumnUpdate){Anum_job_headers, PointerGetDatum(headers), false};
+	update_columns(t, job, values, n);
 }
 
 /* Return a job's consecutive crash count, or 0 if the job isn't visible. */

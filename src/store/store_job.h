@@ -2,6 +2,8 @@
 #ifndef JOBQ_STORE_JOB_H
 #define JOBQ_STORE_JOB_H
 
+#include "utils/jsonb.h"
+
 #include "store/store.h"
 
 /* Why a worker has released a job that it could not run */
@@ -22,6 +24,9 @@ extern bool store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 to
 extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token,
 									  bool unstarted);
 extern void store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now);
+extern void store_job_set_last_wait(StoreTable *t, TupleTableSlot *job, const text *wait);
+extern void store_job_next_round(StoreTable *t, TupleTableSlot *job, const Jsonb *payload,
+								 const Jsonb *headers);
 extern int store_job_crash_count(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint);
 
 #endif

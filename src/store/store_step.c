@@ -203,18 +203,11 @@ store_progress_write(const Lease *lease, int position, const Jsonb *value, bool 
 							   lease->attempts[position], value, wait);
 }
 
-/* Delete a waiting job's progress, if any. The caller must have removed the job's ticket. */
+/* Delete a job's progress, if any. The caller must have removed the job's ticket or locked it. */
 void
 store_progress_delete(int64 job_id)
 {
-	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_get_snapshot();
-
-	if (store_step_fetch(step, snapshot, job_id, STEP_KIND_PROGRESS,
-						 CStringGetTextDatum(PROGRESS_NAME)))
-		(void) store_delete_latest(step, step->read_slot);
-	store_release_snapshot(snapshot);
-	store_close(step);
+	store_step_delete(job_id, STEP_KIND_PROGRESS);
 }
 
 /* Wait for any in-progress transaction that has written the job's progress. Locks no rows. */
@@ -291,7 +284,8 @@ store_step_find(int64 job_id, text *name, Jsonb **value)
 static bool
 is_signal_kind(char kind)
 {
-	return kind == STEP_KIND_SIGNAL || kind == STEP_KIND_WAIT || kind == STEP_KIND_INBOX;
+	return kind == STEP_KIND_SIGNAL || kind == STEP_KIND_SIGNAL_KEY || kind == STEP_KIND_WAIT ||
+		   kind == STEP_KIND_INBOX;
 }
 
 /* Return the size of a step's result, without detoasting it. */
@@ -505,7 +499,8 @@ store_steps_extract(int64 job_id, int64 token, int32 attempt, StepRetention rete
 		kind = DatumGetChar(slot_value(scan.slot, Anum_step_kind));
 		if (is_signal_kind(kind))
 		{
-			if (retention == STEPS_KEEP_TIMES && kind != STEP_KIND_INBOX &&
+			if (retention == STEPS_KEEP_TIMES &&
+				(kind == STEP_KIND_SIGNAL || kind == STEP_KIND_WAIT) &&
 				slot_attisnull(scan.slot, Anum_step_wait))
 				push_step_timing(&state, scan.slot);
 			/* Don't wait for locked signal rows; see signal.c. */
@@ -608,6 +603,25 @@ store_step_count(int64 job_id, char kind)
 	store_release_snapshot(snapshot);
 	store_close(step);
 	return n;
+}
+
+/* Delete a job's rows of one kind. The caller must keep anyone else from writing them. */
+void
+store_step_delete(int64 job_id, char kind)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_get_snapshot();
+	StoreScan scan;
+
+	store_step_scan(&scan, step, snapshot, job_id, kind);
+	while (store_scan_next(&scan))
+	{
+		ExecMaterializeSlot(scan.slot);
+		(void) store_delete_latest(step, scan.slot);
+	}
+	store_scan_end(&scan);
+	store_release_snapshot(snapshot);
+	store_close(step);
 }
 
 /* Does any of the job's waits have an outcome? */

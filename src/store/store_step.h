@@ -9,10 +9,12 @@
 #include "store/store_lease.h"
 
 #define STEP_KIND_STEP 's'
+#define STEP_KIND_STARTS 'a'
 
 /* The kinds of rows that jobs/workflows/signal.c writes. */
 #define STEP_KIND_INBOX 'i'
 #define STEP_KIND_SIGNAL 'm'
+#define STEP_KIND_SIGNAL_KEY 'k'
 #define STEP_KIND_WAIT 'w'
 
 /* Result of trying to save a step. */
@@ -67,6 +69,7 @@ extern TupleTableSlot *store_step_fill(StoreTable *step, int64 job_id, char kind
 extern void store_step_scan(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job_id,
 							char kind);
 extern int store_step_count(int64 job_id, char kind);
+extern void store_step_delete(int64 job_id, char kind);
 extern bool store_waits_any_finished(int64 job_id);
 
 #endif

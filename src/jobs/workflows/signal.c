@@ -14,6 +14,10 @@
  * signals.pml show that each of these rules is necessary. See ../locks.md for when suspend() skips
  * the inbox lock.
  *
+ * When a job continues as new, its consumed signals are deleted, and those with a unique key leave
+ * a small row for deduplication. That needs no inbox lock: a sender only appends, and checks both
+ * kinds of row with one snapshot, so it sees a consumed signal in one form or the other.
+ *
  * Finishing a job deletes its rows without waiting, because a completion must not block on a
  * sender's transaction, such as a webhook's. An in-flight signal can therefore leave orphaned rows,
  * which are never read and are eventually deleted by trim_history.c. A dead job keeps its rows,
@@ -25,6 +29,7 @@
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
+#include "mb/pg_wchar.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 
@@ -33,6 +38,7 @@
 #include "base/errcodes.h"
 #include "base/jsonb_push.h"
 #include "base/limits.h"
+#include "base/minmax.h"
 #include "cache/spi.h"
 #include "jobs/claims/lease.h"
 #include "jobs/workflows/signal.h"
@@ -109,6 +115,15 @@ text_column_equals(TupleTableSlot *row, int attnum, const text *value)
 	return stored && value && text_equals(stored, value);
 }
 
+/* Return the name of the row that remembers a signal. The length keeps the two parts distinct. */
+static Datum
+key_row_name(const text *name, const text *unique_key)
+{
+	return CStringGetTextDatum(
+		psprintf("%d:%s%s", pg_mbstrlen_with_len(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name)),
+				 text_to_cstring(name), text_to_cstring(unique_key)));
+}
+
 /*
  * Append a signal for a job. The caller must have called signals_lock_inbox(). payload and
  * unique_key may be NULL. Returns false for a duplicate, and raises JQ003 if the job has too many
@@ -120,7 +135,9 @@ signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, te
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_get_snapshot();
-	bool is_new = true;
+	bool is_new =
+		unique_key == NULL || !store_step_fetch(step, snapshot, job_id, STEP_KIND_SIGNAL_KEY,
+												key_row_name(name, unique_key));
 	int64 last = 0;
 	int n = 0;
 	StoreScan scan;
@@ -136,11 +153,12 @@ signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, te
 	store_scan_end(&scan);
 	store_release_snapshot(snapshot);
 	if (is_new && n >= JOBQ_MAX_SIGNALS)
-		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
-						errmsg("job " INT64_FORMAT " has reached the limit of %d signals", job_id,
-							   JOBQ_MAX_SIGNALS),
-						errhint("For a large number of messages, enqueue one job per message "
-								"instead.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
+				 errmsg("job " INT64_FORMAT " has reached the limit of %d signals", job_id,
+						JOBQ_MAX_SIGNALS),
+				 errhint("Signals that the job has read count until it calls continue_as_new(). "
+						 "If it does that regularly, try again later.")));
 	if (is_new)
 	{
 		Datum number = CStringGetTextDatum(psprintf("%012lld", (long long) last + 1));
@@ -334,7 +352,7 @@ signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inb
 		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
 						errmsg("job " INT64_FORMAT " has reached the limit of %d waits",
 							   wait->job_id, JOBQ_MAX_WAITS),
-						errhint("Enqueue a new job to continue the work.")));
+						errhint("Use continue_as_new() to start a new round.")));
 	if (wait->outcome == SIGNAL_WAITING)
 	{
 		TimestampTz at = try_resolve_wait(step, snapshot, wait);
@@ -384,6 +402,64 @@ signal_peek_outcome(SignalWait *wait)
 	store_release_snapshot(snapshot);
 	store_close(step);
 	return outcome;
+}
+
+/* Remember these signals, oldest first, and forget the oldest ones beyond JOBQ_MAX_SIGNAL_KEYS. */
+static void
+remember_keys(StoreTable *step, Snapshot snapshot, int64 job_id, List *row_names)
+{
+	int64 last = 0;
+	StoreScan scan;
+	ListCell *cell;
+
+	store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_SIGNAL_KEY);
+	while (store_scan_next(&scan))
+		last = max_int64(last, DatumGetInt64(slot_value(scan.slot, Anum_step_token)));
+	store_scan_end(&scan);
+	foreach (cell, row_names)
+	{
+		TupleTableSlot *row = store_step_fill(step, job_id, STEP_KIND_SIGNAL_KEY,
+											  PointerGetDatum(lfirst(cell)), ++last, NULL);
+
+		store_insert(step, &row, 1);
+	}
+	store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_SIGNAL_KEY);
+	while (last > JOBQ_MAX_SIGNAL_KEYS && store_scan_next(&scan))
+		if (DatumGetInt64(slot_value(scan.slot, Anum_step_token)) <= last - JOBQ_MAX_SIGNAL_KEYS)
+			(void) store_try_delete(step, &scan.slot->tts_tid, snapshot);
+	store_scan_end(&scan);
+}
+
+/*
+ * Delete a job's waits and consumed signals, but remember those with a unique key. The caller must
+ * have locked the job.
+ */
+void
+signals_end_round(int64 job_id)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_get_snapshot();
+	List *row_names = NIL;
+	StoreScan scan;
+
+	store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_SIGNAL);
+	while (store_scan_next(&scan))
+	{
+		text *name = slot_text(scan.slot, Anum_step_signal);
+		text *unique_key = slot_text(scan.slot, Anum_step_unique_key);
+
+		if (slot_attisnull(scan.slot, Anum_step_wait))
+			continue;
+		if (name && unique_key)
+			row_names = lappend(row_names, DatumGetPointer(key_row_name(name, unique_key)));
+		(void) store_delete(step, &scan.slot->tts_tid, true);
+	}
+	store_scan_end(&scan);
+	if (row_names != NIL)
+		remember_keys(step, snapshot, job_id, row_names);
+	store_release_snapshot(snapshot);
+	store_close(step);
+	store_step_delete(job_id, STEP_KIND_WAIT);
 }
 
 /*

@@ -39,6 +39,7 @@ extern bool signal_matches_wait(const SignalWait *wait, const text *name, Timest
 extern bool signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait);
 extern SignalOutcome signal_peek_outcome(SignalWait *wait);
 extern void signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox);
+extern void signals_end_round(int64 job_id);
 extern void signals_redrive(QueueInfo *queue, int64 job_id, bool reset_waits);
 
 #endif

@@ -396,18 +396,22 @@ step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines,
 
 /*
  * Reset a job's crash count after it has saved a step. If the step is new, the job's earlier
- * attempts also stop counting toward max_attempts. The caller must have locked the job row.
+ * attempts also stop counting toward max_attempts. We also forget its last wait, which the step may
+ * let a replay skip. The caller must have locked the job row.
  */
 static void
-reset_failure_counts(const Lease *lease, int position, bool new_step)
+record_saved_step(const Lease *lease, int position, bool new_step)
 {
 	StoreTable *table = store_open(TABLE_JOB);
 	TupleTableSlot *job = store_create_slot(table);
 	Snapshot snapshot = store_get_snapshot();
 
 	if (store_lease_fetch_job(table, snapshot, lease, position, job))
+	{
 		store_job_set_crashes(table, job, 0,
 							  new_step ? attempts_used(job, lease->attempts[position] - 1) : 0);
+		store_job_set_last_wait(table, job, NULL);
+	}
 	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
@@ -426,7 +430,7 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	written = store_step_write(lease, lease->job_ids[position], name, result, replace,
 							   steps_max_bytes(queue));
 	if (written == STEP_ADDED || written == STEP_CHANGED)
-		reset_failure_counts(lease, position, written == STEP_ADDED);
+		record_saved_step(lease, position, written == STEP_ADDED);
 	return written;
 }
 
@@ -438,19 +442,26 @@ step_clear_progress(QueueInfo *queue, int64 job_id)
 		store_progress_delete(job_id);
 }
 
-/* Has this live job saved a step? */
-bool
-steps_exist(QueueInfo *queue, int64 job_id)
+static bool
+has_rows(QueueInfo *queue, TupleTableSlot *job, char kind)
 {
-	return may_have_steps(queue, 0) && store_step_count(job_id, STEP_KIND_STEP) > 0;
+	return may_have_steps(queue, 0) &&
+		   store_step_count(DatumGetInt64(slot_value(job, Anum_job_id)), kind) > 0;
 }
 
-/* Has this live job saved a step or called suspend()? */
+/* Has this live job saved a step or finished a round? */
 bool
-steps_or_waits_exist(QueueInfo *queue, int64 job_id)
+steps_or_rounds_done(QueueInfo *queue, TupleTableSlot *job)
 {
-	return steps_exist(queue, job_id) ||
-		   (may_have_steps(queue, 0) && store_step_count(job_id, STEP_KIND_WAIT) > 0);
+	return slot_job_round(job, Anum_job_round) > 1 || has_rows(queue, job, STEP_KIND_STEP);
+}
+
+/* Has this live job used any workflow feature, so that its payload must not be replaced? */
+bool
+steps_workflow_has_begun(QueueInfo *queue, TupleTableSlot *job)
+{
+	return slot_bool(job, Anum_job_awaited) || steps_or_rounds_done(queue, job) ||
+		   has_rows(queue, job, STEP_KIND_WAIT) || has_rows(queue, job, STEP_KIND_STARTS);
 }
 
 /* Has one of this live job's waits received its signal or timed out? */

@@ -40,8 +40,8 @@ extern StepWriteResult step_write(QueueInfo *queue, const Lease *lease, int posi
 								  const Jsonb *result, bool replace);
 extern bool step_lock_job(const Lease *lease, int position, LeaseLockMode lock);
 extern Datum steps_read(QueueInfo *queue, int64 job_id, bool *isnull);
-extern bool steps_exist(QueueInfo *queue, int64 job_id);
-extern bool steps_or_waits_exist(QueueInfo *queue, int64 job_id);
+extern bool steps_or_rounds_done(QueueInfo *queue, TupleTableSlot *job);
+extern bool steps_workflow_has_begun(QueueInfo *queue, TupleTableSlot *job);
 extern bool steps_have_finished_waits(QueueInfo *queue, int64 job_id);
 extern RetainedStepData steps_remove(QueueInfo *queue, int64 job_id, int64 token, int32 attempt,
 									 StepRetention retention);

@@ -118,21 +118,82 @@ ALTER TABLE jobq_internal.queue ALTER keep_dead DROP NOT NULL, ALTER keep_dead D
 ALTER TABLE jobq_internal.resource_fence ADD role jobq_internal.role, ADD queues int4multirange;
 ALTER TABLE jobq_internal.once_record ADD role jobq_internal.role, ADD queues int4multirange;
 
+ALTER TABLE jobq_internal.job ADD round int, ADD last_wait text;
+ALTER TABLE jobq_internal.dead_letter ADD round int;
+ALTER TABLE jobq_internal.history_far ADD round int;
+DO $do$
+BEGIN
+	FOR n IN 0 .. 31 LOOP
+		EXECUTE format('ALTER TABLE jobq_internal.%I ADD round int', 'history_' || n);
+	END LOOP;
+	EXECUTE (
+		SELECT 'CREATE OR REPLACE VIEW jobq_internal.history AS ' || string_agg(
+			format('SELECT %s AS part, h.* FROM jobq_internal.%I h', n,
+				'history_' || CASE n WHEN 32 THEN 'far' ELSE n::text END),
+			' UNION ALL ' ORDER BY n)
+		FROM generate_series(0, 32) n);
+END
+$do$;
+ALTER TABLE jobq_internal.step DROP CONSTRAINT well_formed, ADD CONSTRAINT well_formed CHECK (
+	kind IN ('p', 's', 'a', 'i', 'm', 'k', 'w', 'c', 'l') AND outcome IN ('s', 't'));
+ALTER TYPE jobq.delivery ADD ATTRIBUTE round int;
+
 --
 -- Functions and views
 --
 
+CREATE FUNCTION jobq.continue_as_new(job_id bigint, token bigint, payload jsonb DEFAULT NULL,
+	delay interval DEFAULT NULL, headers jsonb DEFAULT NULL)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_continue_as_new';
 CREATE FUNCTION jobq._step(job_id bigint, token bigint, name text, result jsonb, replace boolean)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_step_with_status';
+CREATE FUNCTION jobq._start_step(job_id bigint, token bigint, name text, starts int,
+		max_attempts int)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_start_step';
 CREATE FUNCTION jobq._spawn(job_id bigint, token bigint, step text, jobs jsonb)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_spawn_with_status';
+CREATE FUNCTION jobq._discarded_child(job_id bigint, token bigint, job_ids bigint[])
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_discarded_child';
 CREATE FUNCTION jobq._is_running(tag text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_running';
+CALL jobq_internal.restrict_to_owner('jobq.continue_as_new');
 CALL jobq_internal.restrict_to_owner('jobq._step');
+CALL jobq_internal.restrict_to_owner('jobq._start_step');
 CALL jobq_internal.restrict_to_owner('jobq._spawn');
+CALL jobq_internal.restrict_to_owner('jobq._discarded_child');
 CALL jobq_internal.restrict_to_owner('jobq._is_running');
-GRANT EXECUTE ON FUNCTION jobq._step, jobq._spawn, jobq._is_running TO PUBLIC;
+GRANT EXECUTE ON FUNCTION jobq.continue_as_new, jobq._step, jobq._start_step, jobq._spawn,
+	jobq._discarded_child, jobq._is_running TO PUBLIC;
 
+CALL jobq_internal.extend_signature('jobq.job', $$
+	(job_id bigint)
+	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
+		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
+		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
+		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
+		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
+		group_seq bigint, crashes int, cost int, outdated boolean, round int)$$);
+CALL jobq_internal.extend_signature('jobq.list_jobs', $$
+	(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
+	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
+	has_text text DEFAULT NULL, error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
+	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
+		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
+		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
+		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
+		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
+		group_seq bigint, crashes int, cost int, outdated boolean, next text, round int)$$);
+CALL jobq_internal.extend_signature('jobq._list_jobs', $$
+	(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
+	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
+	has_text text DEFAULT NULL, error_kind text DEFAULT NULL, max_jobs int DEFAULT 50,
+	has_fields jsonb DEFAULT NULL)
+	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
+		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
+		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
+		progress jsonb, priority int, headers jsonb, lease_expires_at timestamptz,
+		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
+		group_seq bigint, crashes int, cost int, outdated boolean, next text, round int)$$);
 CALL jobq_internal.extend_signature('jobq.release', $$
 	(job_id bigint, token bigint, delay interval DEFAULT '0',
 	reason text DEFAULT NULL, no_handler boolean DEFAULT false,
@@ -409,6 +470,251 @@ FROM jobq.queues q
 		WHERE w.state <> 'silent' AND (w.jobs > 0 OR w.library IS DISTINCT FROM 'executor')
 		GROUP BY w.queue) w ON w.queue = q.queue
 ORDER BY q.queue;
+
+CREATE OR REPLACE VIEW jobq_internal.job_full AS
+SELECT u.job_id, u.queue, u.state, u.name, u.priority, u.group_key, u.attempt,
+	-- Keep this in sync with src/jobs/attempts.h. History rows already store the final value.
+	greatest(coalesce(u.max_attempts, u.queue_attempts) + coalesce(u.free_attempts, 0),
+		CASE WHEN u.finished IS NULL THEN u.attempt + (u.state <> 'active')::int END)
+		AS max_attempts,
+	u.run_at, u.lease_until, u.worker,
+	-- A waiting job shows the progress of the attempt that it will resume.
+	coalesce(u.progress, (
+		SELECT p.value FROM jobq_internal.step p
+		WHERE u.finished IS NULL AND p.job_id = u.job_id AND p.kind = 'p' AND p.name = ''
+			AND p.attempt = u.attempt + (u.state <> 'active')::int)) AS progress,
+	u.last_error, u.created,
+	u.started, u.finished, u.payload, u.headers, u.result,
+	coalesce(u.failures, (
+		SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'started_at', f.started,
+			'finished_at', f.at, 'worker', f.worker, 'error', f.error) ORDER BY f.attempt)
+		FROM jobq_internal.failure f WHERE f.job_id = u.job_id)) AS failures,
+	u.deadline, u.reason, u.outdated, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
+	u.group_seq, coalesce(u.crashes, 0) AS crashes, coalesce(u.cost, 1) AS cost,
+	coalesce(u.round, 1) AS round
+FROM (
+	-- New jobs, which have never been attempted and so have no failures.
+	SELECT j.id AS job_id, j.queue_id, 'ready'::text AS state, j.name, j.priority::int AS priority,
+		j.group_key, r.attempt, j.max_attempts, j.free_attempts, NULL::timestamptz AS run_at,
+		NULL::timestamptz AS lease_until, NULL::text AS worker, NULL::jsonb AS progress,
+		NULL::text AS last_error, j.created, NULL::timestamptz AS started,
+		NULL::timestamptz AS finished, j.payload, j.headers, NULL::jsonb AS result,
+		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
+		false AS outdated, j.unique_key, j.expires, j.enqueued_by,
+		NULL::bigint AS group_seq, j.crashes, j.cost,
+		q.name AS queue, q.max_attempts AS queue_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.ready r ON r.queue_id = j.queue_id AND r.lane = 1
+			AND r.priority = j.priority
+			AND r.seq = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
+	UNION ALL
+	-- Requeued jobs and suspected poison jobs.
+	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, r.attempt,
+		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
+		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
+	UNION ALL
+	-- Jobs in a group's backlog. Their state does not depend on whether the group can run.
+	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, n.attempt,
+		j.max_attempts, j.free_attempts, nullif(n.not_before, '9999-01-01Z'),
+		NULL, NULL, NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.group_backlog n ON n.job_id = j.id
+		JOIN (SELECT text 'ready' UNION ALL SELECT text 'delayed' UNION ALL SELECT text 'suspended')
+			s (state) ON s.state = CASE WHEN n.not_before IS NULL THEN 'ready'
+				WHEN n.suspended THEN 'suspended' ELSE 'delayed' END
+		LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
+		LEFT JOIN jobq_internal.queue q ON q.id = g.queue_id
+	UNION ALL
+	-- Jobs that will join a backlog at commit. They have no ticket yet, so we derive the attempt
+	-- count from their failure records.
+	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key,
+		greatest((SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id), 0),
+		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.joining() g (job_id)
+		JOIN jobq_internal.job j ON j.id = g.job_id
+		LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
+	UNION ALL
+	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, d.attempt,
+		j.max_attempts, j.free_attempts,
+		CASE WHEN d.visible_at < '9999-01-01Z' THEN d.visible_at END, NULL, NULL,
+		NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.delayed d ON d.job_id = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+		JOIN (SELECT false, text 'delayed' UNION ALL SELECT true, text 'suspended')
+			s (suspended, state) ON s.suspended = coalesce(d.suspended, false)
+	WHERE d.visible_at < 'infinity' OR d.suspended
+	UNION ALL
+	-- Pending jobs. A separate branch lets queries read these without scanning the delayed jobs,
+	-- and vice versa.
+	SELECT j.id, j.queue_id, 'pending', j.name, j.priority::int, j.group_key, d.attempt,
+		j.max_attempts, j.free_attempts, j.run_at, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.delayed d ON d.job_id = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+	WHERE d.visible_at = 'infinity' AND d.suspended IS NOT TRUE
+	UNION ALL
+	-- Active jobs. The join filters out entries in job_ids that have finished or left the lease.
+	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
+		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts, j.free_attempts,
+		NULL, jobq_internal.lease_expiry(l.token, l.lease_until), l.worker,
+		CASE WHEN l.session < 0 THEN jobq_internal.handler_progress(j.id, l.token) END,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, l.started, NULL, j.payload, j.headers, NULL, NULL,
+		nullif(l.deadline, 'infinity'), NULL,
+		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1
+			OR j.outdated IS TRUE OR j.cancel_requested IS TRUE,
+		j.unique_key, j.expires, j.enqueued_by,
+		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.live_lease l
+		-- IS NOT TRUE keeps the planner from scanning the lease index by token once per job.
+		JOIN jobq_internal.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE
+		LEFT JOIN jobq_internal.queue q ON q.id = l.queue_id
+	UNION ALL
+	SELECT h.id, h.queue_id, s.state, h.name, h.priority::int, h.group_key, h.attempt,
+		h.max_attempts, 0, NULL, NULL, h.worker, h.progress,
+		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
+		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
+		h.enqueued_by, NULL, h.crashes, h.cost,
+		q.name, q.max_attempts, h.round
+	FROM jobq_internal.history h
+		JOIN (SELECT "char" 'c', text 'completed' UNION ALL SELECT "char" 'x', text 'cancelled'
+			UNION ALL SELECT "char" 'e', text 'expired')
+			s (code, state) ON s.code = h.state
+		LEFT JOIN jobq_internal.queue q ON q.id = h.queue_id
+	UNION ALL
+	SELECT d.id, d.queue_id, 'dead', d.name, d.priority::int, d.group_key, d.attempt,
+		d.max_attempts, d.free_attempts, NULL, NULL, d.worker, NULL,
+		d.last_error, d.created, d.started, d.died, d.payload, d.headers,
+		NULL, d.failures, NULL, d.reason, d.outdated, d.unique_key, NULL,
+		d.enqueued_by, NULL, d.crashes, d.cost,
+		q.name, q.max_attempts, d.round
+	FROM jobq_internal.dead_letter d
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+) u;
+
+CREATE OR REPLACE VIEW jobq.jobs WITH (security_barrier) AS
+SELECT j.job_id, j.queue, j.state, j.name, j.group_key, j.attempt, j.max_attempts,
+	j.created AS enqueued_at,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.last_error END AS last_error,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.payload END AS payload,
+	j.worker, j.run_at, j.started AS started_at, j.finished AS finished_at,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.result END AS result,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.progress END AS progress,
+	j.priority,
+	CASE WHEN jobq_internal.may_read(j.queue_id, j.enqueued_by) THEN j.headers END AS headers,
+	j.lease_until AS lease_expires_at, j.unique_key, j.expires AS expires_at, j.group_seq,
+	j.crashes, j.cost, j.outdated, j.round
+FROM jobq_internal.job_full j
+WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
+
+CREATE OR REPLACE FUNCTION jobq_internal.timeline_rows(job_id bigint)
+	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
+		finished_at timestamptz, state text, worker text, error text, result jsonb)
+	LANGUAGE sql STABLE ROWS 10
+BEGIN ATOMIC
+WITH job AS MATERIALIZED (
+	SELECT * FROM jobq.job($1)
+), failed AS (
+	SELECT f.*, CASE WHEN (job.state, job.finished_at) = ('cancelled', f.finished_at)
+		THEN 'cancelled' ELSE 'failed' END AS state
+	FROM job, jsonb_to_recordset(job.failures)
+		f (attempt int, started_at timestamptz, finished_at timestamptz, worker text, error text)
+), stored AS (
+	-- A wait counts as resolved once its signal arrives, even if the job hasn't read it yet.
+	SELECT s.kind::text, coalesce(s.signal, s.name) AS name, s.started, coalesce(m.at, s.at) AS at,
+		s.until, CASE WHEN m.at IS NULL THEN s.outcome::text ELSE 's' END AS outcome, s.value
+	FROM jobq_internal.step s, job, LATERAL (
+		SELECT min(m.at) AS at FROM jobq_internal.step m
+		WHERE s.kind = 'w' AND s.outcome IS NULL AND m.job_id = $1 AND m.kind = 'm'
+			AND m.wait IS NULL AND m.signal = ANY (s.names) AND m.at <= s.until) m
+	WHERE s.job_id = $1 AND s.kind IN ('s', 'w', 'm') AND s.wait IS NULL
+		AND (job.finished_at IS NULL OR job.state = 'dead')
+	UNION ALL
+	SELECT 's', s.key, (s.value ->> 'started')::timestamptz, (s.value ->> 'at')::timestamptz, NULL,
+		NULL, s.value -> 'result'
+	FROM jobq_internal.dead_letter d, jsonb_each(d.steps) s
+	WHERE d.id = $1
+	UNION ALL
+	SELECT s.*, NULL
+	FROM jobq_internal.history h, jsonb_to_recordset(h.steps) s (kind text, name text,
+		started timestamptz,
+		at timestamptz, until timestamptz, outcome text)
+	WHERE h.id = $1
+), part AS (
+	SELECT 'step' AS kind, s.name, greatest(s.started, lag(s.at) OVER (ORDER BY s.at)) AS started,
+		s.at AS ended, 'completed' AS state, s.value
+	FROM stored s
+	WHERE s.kind = 's'
+	UNION ALL
+	SELECT 'wait', s.name, s.started,
+		CASE w.state WHEN 'signal' THEN s.at WHEN 'timeout' THEN s.until ELSE job.finished_at END,
+		w.state, s.value
+	FROM stored s, job, LATERAL (SELECT CASE WHEN s.outcome = 's' THEN 'signal'
+		WHEN s.outcome = 't' OR s.until <= coalesce(job.finished_at, jobq.clock()) THEN 'timeout'
+		ELSE 'waiting' END) w (state)
+	WHERE s.kind = 'w'
+	UNION ALL
+	SELECT 'signal', s.name, s.at, s.at, 'kept', s.value
+	FROM stored s
+	WHERE s.kind = 'm'
+), numbered AS (
+	SELECT p.*, coalesce((SELECT min(f.attempt) FROM failed f WHERE f.finished_at >= p.started),
+		(SELECT max(f.attempt) + 1 FROM failed f), 1) AS attempt
+	FROM part p
+), attempt AS (
+	SELECT f.attempt, f.started_at AS started, f.finished_at AS ended, f.state, f.worker, f.error
+	FROM failed f
+	UNION ALL
+	SELECT coalesce((SELECT max(f.attempt) + 1 FROM failed f), 1), started_at, finished_at,
+		state, worker, NULL
+	FROM job
+	WHERE state <> 'dead' AND (started_at IS NULL OR started_at NOT IN (
+		SELECT f.started_at FROM failed f WHERE f.started_at IS NOT NULL))
+)
+SELECT * FROM (
+	SELECT 'attempt' AS kind, NULL, a.attempt, least(a.started, p.started) AS started, a.ended,
+		a.state, a.worker, a.error, NULL::jsonb
+	FROM attempt a
+		LEFT JOIN (SELECT n.attempt, min(n.started) AS started FROM numbered n
+			WHERE n.started <> n.ended IS NOT FALSE GROUP BY n.attempt) p USING (attempt)
+	WHERE a.state = 'failed' OR least(a.started, p.started) IS NOT NULL
+	UNION ALL
+	SELECT n.kind, n.name, n.attempt, n.started, n.ended, n.state, NULL, NULL, n.value
+	FROM numbered n
+) t
+ORDER BY t.attempt, t.kind <> 'attempt', t.started, t.ended;
+END;
 
 CREATE OR REPLACE FUNCTION jobq.verify()
 	RETURNS TABLE (rule text, detail text)
@@ -1008,11 +1314,11 @@ BEGIN ATOMIC
 	FROM jobq_internal.step p
 		LEFT JOIN jobq_internal.job j ON j.id = p.job_id
 	-- A signal that races with the job finishing can leave orphaned rows behind temporarily.
-	WHERE (j.id IS NULL AND p.kind NOT IN ('i', 'm', 'w'))
-		OR p.kind NOT IN ('p', 's', 'i', 'm', 'w', 'c', 'l')
+	WHERE (j.id IS NULL AND p.kind NOT IN ('i', 'k', 'm', 'w'))
+		OR p.kind NOT IN ('p', 's', 'a', 'i', 'm', 'k', 'w', 'c', 'l')
 		OR (p.kind IN ('c', 'i', 'p')) <> (p.name = '')
-		OR (p.kind IN ('c', 'l', 'p') AND p.value IS NULL)
-		OR (p.kind = 'c' AND jsonb_typeof(p.value) <> 'number')
+		OR (p.kind IN ('a', 'c', 'l', 'p') AND p.value IS NULL)
+		OR (p.kind IN ('a', 'c') AND jsonb_typeof(p.value) <> 'number')
 		OR (p.kind = 'l' AND p.name IS DISTINCT FROM lpad(p.value ->> 'last_line', 19, '0'))
 		OR (p.kind <> 'w' AND num_nonnulls(p.until, p.outcome, p.names) > 0)
 		OR (p.kind = 'w'
@@ -1315,6 +1621,10 @@ The call skips jobs that another transaction has locked, or has made outdated si
 took its snapshot. It also skips a job, with a warning, if its unique key belongs to another job
 that is waiting, active or blocking a group.';
 
+COMMENT ON COLUMN jobq.delivery.round IS
+'Starts at 1, and increases with each continue_as_new(). If a job has several rounds, include it in
+any idempotency key that you build from job_id.';
+
 COMMENT ON FUNCTION jobq.dequeue_any IS
 'Dequeues up to max_jobs jobs from several queues, so that a worker can serve them all over one
 connection. `queues` holds 1 to 1,000 queue names or patterns, such as `mail*` or `*`. The other
@@ -1499,6 +1809,10 @@ Status:
 
 Errors: 42501 if you have a privilege on a job''s queue, but not `manage`.';
 
+COMMENT ON COLUMN jobq.jobs.round IS
+'Starts at 1, and increases with each continue_as_new(). Attempts, failures and steps are those of
+the current round.';
+
 COMMENT ON FUNCTION jobq._dequeue_any IS
 'Internal: dequeue_any() for the client libraries, with four extra arguments:
 - max_each: Job limit for each element of queues. 0 means none for now, and NULL means up to
@@ -1514,7 +1828,8 @@ milliseconds from statement start to the first job. Each further element is an a
 job: job_id and token as strings, name, payload, attempt, max_attempts, milliseconds until
 lease_expires_at, milliseconds until deadline_at, queue, group_key, headers, steps, priority,
 enqueued_at in Unix microseconds, the number of attempts that count toward the limit and the backoff
-(including this one), and the sum of these flags:
+(including this one), the sum of the flags below, round, and the wait that this run must reach. That
+is `wait "NAME"` for suspend(), `job ID` with the lowest ID for await(), or null. The flags are:
 - 1: A crash would use up an attempt.
 - 2: The job is a child job, so its parent will read its result.
 - 4: The job has waits that _finished_waits() would return.
@@ -1536,9 +1851,22 @@ COMMENT ON FUNCTION jobq._step IS
 'Internal: step() for the client libraries. Returns `cancel` if the job has been cancelled, as
 extend() does, and otherwise `ok`. The result is saved either way.';
 
+COMMENT ON FUNCTION jobq._start_step IS
+'Internal: counts the starts of a step that has its own attempts. starts is how many this run has
+made, including the one that is about to happen, so the call is safe to repeat, and a lower number
+gives a start back. Returns:
+- ok: The step may start.
+- last: The step may start, and has then used max_attempts starts in all runs.
+- none: No start is left. Nothing was counted.
+- cancel: The job has been cancelled. No further start was counted.';
+
 COMMENT ON FUNCTION jobq._spawn IS
 'Internal: spawn() for the client libraries. Returns `ok`, or returns `cancel` without enqueueing
 anything if the job has been cancelled.';
+
+COMMENT ON FUNCTION jobq._discarded_child IS
+'Internal: returns the lowest of job_ids that is a dead child of this job with the reason
+`rejected`, or NULL. Raises JQ001 if the lease is lost.';
 
 COMMENT ON FUNCTION jobq.metrics IS
 'Returns all metrics for this database in Prometheus text format. Its cost depends on the number
@@ -1734,7 +2062,7 @@ Result:
 - woken: The job was waiting for this signal and will resume.
 - kept: The signal is saved until the job waits for it.
 - duplicate: The job already received a signal with this name and unique_key, whether or not it has
-  read it.
+  read it. Of the signals that earlier rounds have read, the last 1,000 with a key count.
 - not_found: No unfinished or dead job has this ID, or you have no privilege on its queue.
 
 As with cancel(), you need `manage` on the queue or must be the role that enqueued the job. If you
@@ -1746,6 +2074,33 @@ job are blocked.
 Errors: 42501 if your privileges on the queue are not enough; JQ003 beyond 1,000 signals; JQ004 if
 `payload` is too large; 40001 above READ COMMITTED if another transaction signals or suspends the
 job concurrently.';
+
+COMMENT ON FUNCTION jobq.continue_as_new IS
+'Ends a running job''s current round, so that a workflow can run forever without reaching a limit.
+The job gives up its lease, and starts its next round with no steps, waits, progress or failures,
+and with all of its attempts.
+
+Arguments:
+- payload, headers: The next round''s payload and headers. Default: unchanged.
+- delay: How long to wait before the next round. Default: none.
+
+Result:
+- continued: The lease was released. Stop working on the job.
+- cancelled: The job was cancelled or replaced, and is now finished. Stop working on it.
+
+The job keeps its ID, unique key, unread signals, log and TTL, and whatever waits for it keeps
+waiting. It holds up its FIFO group unless on_retry is `pass`. Unfinished child jobs keep running,
+and cancel() still reaches them.
+
+Signals that the job has read are deleted. It remembers the name and unique_key of the last 1,000
+that had a key, so that signal() still recognizes a duplicate.
+
+Errors:
+- JQ004 if `payload` or `headers` is too large.
+- 22023 if `headers` is not an object.
+- 42501 if you change either without the `enqueue` privilege, and the queue has an in-database
+  handler. The handler itself needs no such privilege.
+- Any error from release().';
 
 COMMENT ON TABLE jobq_internal.job IS
 'Unfinished jobs. A row is inserted by enqueue() and deleted when the job finishes. In the flags and
@@ -1770,11 +2125,29 @@ counters below, NULL means false or 0.
 - max_attempts, timeout: NULL means the queue''s setting.
 - dependent: Enqueued with `after` or by open_batch().
 - was_dead: The job was previously marked dead.
-- unstarted: The job left its last lease without having started, as far as we can tell.';
+- unstarted: The job left its last lease without having started, as far as we can tell.
+- round: Incremented by continue_as_new(). NULL means 1.
+- last_wait: Describes the wait that last suspended the job, until it saves a step. Every run must
+  reach that wait.';
 
 COMMENT ON TABLE jobq_internal.unique_window IS
 'Unique key reservations made by unique_for. A key has at most two: the current reservation and the
 one that follows it. name is the job''s name, if known.';
+
+COMMENT ON TABLE jobq_internal.step IS
+'Data that workers store for unfinished jobs. Rows are deleted when the job finishes, except that a
+dead job keeps kinds i, k, m and w. The kinds are:
+- p: Progress for the attempt with this number, which can span several leases. The name is empty.
+- s: A completed step and its result.
+- a: The starts of a step that has its own attempts. `value` is how many this token has made.
+- m: A signal, named by its sequence number. `wait` is the wait that consumed it.
+- k: The name and unique key of a signal that an earlier round consumed. `token` orders these rows.
+- w: A wait for any of `names`, with its deadline. outcome is s if `value` holds the signal, or t
+  after a timeout.
+- i: The inbox, which serves as the lock for signals and waits. `wait` is where the job last
+  suspended.
+- c: Cost of the attempt with this token.
+- l: Log lines, named by the last line number.';
 
 COMMENT ON TABLE jobq_internal.resource_fence IS
 'The highest token that fence() has seen for each resource. role and queues are as in once_record.';

@@ -17,6 +17,7 @@ session worker
 step begin     { BEGIN; }
 step suspend   { SELECT suspended(); }
 step timed     { SELECT suspended('1 min'); }
+step continue  { SELECT jobq.continue_as_new(job_id, token) FROM taken ORDER BY n DESC LIMIT 1; }
 step complete  { SELECT jobq.complete(job_id, token) FROM taken ORDER BY n DESC LIMIT 1; }
 step fail      { SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM taken ORDER BY n DESC LIMIT 1; }
 step commit    { COMMIT; }
@@ -71,6 +72,11 @@ permutation signal begin suspend next_wait rollback verify
 
 # Replaying a satisfied wait does not block new signals.
 permutation signal suspend begin suspend second commit verify
+
+# continue_as_new() and signal() never wait for each other. The next round gets the new signal, and a
+# repeat of the consumed one is a duplicate before and after the commit.
+permutation signal suspend obegin second continue ocommit repeat take suspend verify
+permutation signal suspend begin continue repeat second commit repeat take suspend verify
 
 # A completion does not wait for an uncommitted signal, and a completed job accepts no signals.
 permutation sbegin signal complete scommit second verify
