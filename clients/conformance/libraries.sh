@@ -7,7 +7,7 @@
 #	libraries.sh --chaos          only the scenarios, including slow and mixed-language runs,
 #	                              followed by repeats.py
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
-#	libraries.sh --programs       only programs.py; --soak runs 20 times as many programs
+#	libraries.sh --programs       only programs.py and rounds.py; --soak runs far more programs
 #	libraries.sh --stalls         only the checks for stalls; --stalls-sample runs a few of them
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -123,7 +123,9 @@ part_stalls-sample()
 
 part_programs()
 {
-	runner programs.py node python threads go
+	local status=0
+	runner programs.py node python threads go || status=1
+	runner rounds.py node python threads go && return $status
 }
 
 part_soak()

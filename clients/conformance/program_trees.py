@@ -36,11 +36,12 @@ class Generator:
     them up, either in a parallel branch or in a transaction that `rolls_back`.
     """
 
-    def __init__(self, seed, key, retries=True, rolls_back=False, signals=True, holds=False):
-        self.random = random.Random(seed)
+    def __init__(self, seed, key, retries=True, rolls_back=False, signals=True, run="fail"):
+        holds = run != "fail"
+        self.random, self.key = random.Random(seed), key
         self.labels = (f"{key}n{n}" for n in itertools.count(1))
         self.signals, self.holds = signals, holds
-        self.has_checkpoint = False
+        self.has_checkpoint = False  # in the current round
         self.candidates = []  # the options of the effects that could hold
         exhausts = self.random.random() < 0.3
         position = Position(
@@ -48,13 +49,42 @@ class Generator:
             may_exhaust=exhausts,
             final_rate=0 if holds else UNCAUGHT_RATE,
         )
-        self.program = self.body(position, most=4)
+        rounds = [self.round(position) for _ in range(self.random.choice([0, 0, 1, 2]))]
+        self.program = self.round(position) if rounds else self.body(position, most=4)
         if holds:
             last = [self.effect(Position(may_recover=False)) for _ in range(2)]
             # In every third program, the handler returns normally after the abort.
             swallows_abort = seed % 3 == 0
             self.program += [["ignore", last]] if swallows_abort else last
             (last[0][2] if swallows_abort else self.random.choice(self.candidates))["hold"] = True
+        for earlier in rounds:
+            self.program = [*earlier, ["continue", self.program]]
+        if not rolls_back:
+            self.limit_effects(run)
+
+    def round(self, position):
+        """Every round uses the same names, so whatever an earlier one left behind would show."""
+        self.has_checkpoint = False
+        inbox = [["wait", f"{self.key}inbox", None]] * self.signals
+        return [["step", f"{self.key}round", self.body(position)], *inbox, *self.body(position, 1)]
+
+    def limit_effects(self, run):
+        """Gives some effects their own attempts, of which those that fail finally use all.
+
+        An abort or a failure in another branch could interrupt any step, so such programs get a
+        limit that they never reach.
+        """
+        is_exact = run in ("fail", "crash") and not contains(self.program, "parallel")
+        for options in [node[2] for node in walk(self.program) if node[0] == "effect"]:
+            if self.random.random() < (0.2 if options.get("hold") else 0.6):
+                continue
+            if not is_exact:
+                options["limit"] = 99
+            elif is_final(options):
+                options["limit"] = options["fail"] = 1 if options.pop("discard", False) else 2
+            else:
+                spare = self.random.choice([0, 0, 1]) if options.get("hold") else 0
+                options["limit"] = options.get("fail", 0) + 1 + spare
 
     def body(self, position, most=2):
         return [self.node(position) for _ in range(self.random.randint(1, most))]
@@ -120,7 +150,9 @@ class Generator:
         return ["wait", next(self.labels), None if is_signaled else self.random.choice([5, 20])]
 
     def child_body(self, position):
-        return self.body(dataclasses.replace(position, in_child=True, may_wait=False))
+        position = dataclasses.replace(position, in_child=True, may_wait=False)
+        next_round = [["continue", self.body(position)]] if self.random.random() < 0.2 else []
+        return self.body(position) + next_round
 
     def children(self, position):
         bodies = [self.child_body(position) for _ in range(self.random.randint(1, 2))]
@@ -136,7 +168,12 @@ class Generator:
 
 def is_final(options):
     """Returns whether an effect with these options is meant to fail finally."""
-    return options.get("discard") or options.get("fail") == MAX_ATTEMPTS
+    return options.get("discard") or options.get("fail", 0) in (MAX_ATTEMPTS, options.get("limit"))
+
+
+def is_interrupted(options):
+    """Returns whether an effect is killed during its last start."""
+    return options.get("hold") and options.get("limit") == options.get("fail", 0) + 1
 
 
 def bodies_of(node):
@@ -144,7 +181,8 @@ def bodies_of(node):
     kind = node[0]
     if kind in ("parallel", "children"):
         return node[-1]
-    count = {"try": 3, "rescue": 2, "start": 2, "ignore": 1, "step": 1, "each": 1}.get(kind)
+    counts = {"try": 3, "rescue": 2, "start": 2, "ignore": 1, "step": 1, "each": 1, "continue": 1}
+    count = counts.get(kind)
     return node[-count:] if count else []
 
 
@@ -187,7 +225,7 @@ def with_body(node, index, body):
 def reductions(body):
     """Yields the programs that result from removing one node, or replacing it with its body."""
     for i, node in enumerate(body):
-        variants = [[], *bodies_of(node)[: 1 if node[0] == "try" else None]]
+        variants = [[], *bodies_of(node)[: {"try": 1, "continue": 0}.get(node[0])]]
         for index, nested in enumerate(bodies_of(node)):
             variants += [[with_body(node, index, smaller)] for smaller in reductions(nested)]
         yield from (body[:i] + variant + body[i + 1 :] for variant in variants)
@@ -199,7 +237,10 @@ def as_stored(value):
 
 
 class Failed(Exception):
-    """A step or child job has failed finally. The arguments are the step's name and the message."""
+    """A step or child job has failed finally.
+
+    For a step, the arguments are its name, the message, and whether it was interrupted.
+    """
 
 
 class PlainRun:
@@ -218,6 +259,7 @@ class PlainRun:
         self.unsaved = set()  # the failures that the current job has not gone on from
         self.retriable = set()  # the failures that were unsaved when their job died
         self.signals_read = collections.Counter()
+        self.held = set()  # the labels of the effects that have been interrupted
         self.state, self.result = self.job(program, "")
 
     def job(self, body, suffix):
@@ -241,7 +283,10 @@ class PlainRun:
         if is_final(options) and self.throws(name, options):
             self.failed_steps[name] = options
             self.unsaved.add(name)
-            raise Failed(name, f"injected failure in {name}")
+            raise Failed(name, f"injected failure in {name}", False)
+        if is_interrupted(options) and label not in self.held:
+            self.held.add(label)
+            raise Failed(name, f'step "{name}" was interrupted, and has no attempts left', True)
         self.effects[name] = value
         return as_stored({"name": name, "id": 1})
 
@@ -252,7 +297,7 @@ class PlainRun:
         except Failed as failed:
             if not failed.args:
                 raise  # a child's failure passes through
-            raise Failed(label + suffix, failed.args[1]) from None
+            raise Failed(label + suffix, *failed.args[1:]) from None
         self.unsaved.clear()
         return result
 
@@ -321,6 +366,10 @@ class PlainRun:
         child = self.job(child_body, suffix)
         meanwhile = self.sequence(body, value, suffix)
         return [*self.results_of(label + suffix, [child]), meanwhile]
+
+    def run_continue(self, _, suffix, body):
+        self.unsaved.clear()
+        return self.sequence(body, None, suffix)
 
     def run_pages(self, value, suffix, label, count):
         for page in range(1, count + 1):

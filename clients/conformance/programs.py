@@ -6,7 +6,7 @@
     programs.py node tx cancel --seed 81 --count 1    one program again
 
 The other words select kinds of handlers (perform, inline, plain, tx, subprocess) and kinds of runs
-(fail, cancel, deploy). README.md describes them. The last line is `N passed, N failed`.
+(fail, cancel, deploy, crash). README.md describes them. The last line is `N passed, N failed`.
 """
 
 import argparse
@@ -40,7 +40,7 @@ from servers import Database, Server
 
 HANDLERS = ("perform", "inline", "plain", "tx", "subprocess")
 # Each kind of run, and how many programs it gets for every 100 of the first kind.
-RUNS = {"fail": 100, "cancel": 15, "deploy": 8}
+RUNS = {"fail": 100, "cancel": 15, "deploy": 8, "crash": 12}
 BATCH_SIZE = 250
 KEY = "KEY"  # stands for the prefix that makes a program's labels unique within its batch
 UNKNOWN = object()  # a result that has been rolled back
@@ -67,7 +67,7 @@ class Setup:
             retries=self.handler != "perform",
             rolls_back=self.handler == "tx",
             signals=self.handler != "inline",
-            holds=self.run != "fail",
+            run=self.run,
         ).program
 
 
@@ -181,6 +181,7 @@ class Batch:
     def start_worker(self):
         self.boot()
         options = {"heartbeat_interval": 50} if self.setup.run == "cancel" else {}
+        options |= {"prefetch": 0} if self.setup.run == "crash" else {}
         options |= {"processes": self.slots} if self.setup.handler == "subprocess" else {}
         self.call("start", queues={"q": self.slots}, options=options)
 
@@ -193,7 +194,7 @@ class Batch:
                 os.remove(os.path.join(self.scratch, name))
 
     def wait_until_finished(self):
-        """Cancels each job that is holding, or deploys once every slot or job is."""
+        """Cancels each job that is holding, or replaces the worker once every slot or job is."""
         deadline = time.monotonic() + 3 * LIMIT
         cancelled = set()
         query = (
@@ -213,9 +214,23 @@ class Batch:
                         self.database.run(f"SET lock_timeout = 500; SELECT jobq.cancel({job})")
                         cancelled.add(job)
             elif holding and len(holding) >= min(self.slots, runnable):
-                self.stop_worker()
+                (self.kill_worker if self.setup.run == "crash" else self.stop_worker)()
                 self.start_worker()
             time.sleep(0.03)
+
+    def kill_worker(self):
+        """Kills the worker once it is running only jobs that hold, whose effects we can predict."""
+        self.database.run("SELECT jobq.pause_queue('q')")
+        deadline = time.monotonic() + LIMIT
+        while time.monotonic() < deadline:
+            time.sleep(0.1)  # for a claim that began before the pause
+            [(active,)] = self.database.run("SELECT active FROM jobq.queues")
+            if len(events(self.adapters[-1], "holding")) >= min(self.slots, active):
+                break
+        self.adapters[-1].close()
+        while self.database.run("SELECT jobq.end_leases('A'), active FROM jobq.queues")[0][1]:
+            time.sleep(0.01)  # a transaction of the dead worker still has a job locked
+        self.database.run("SELECT jobq.resume_queue('q')")
 
     def count_events(self, kind):
         return collections.Counter(e["name"] for each in self.adapters for e in events(each, kind))
@@ -258,7 +273,8 @@ class Batch:
         for name in effects.keys() | {name for run in self.expected for name in run.effects}:
             n = program_of(name)
             # If a step doesn't run beside others, the handler is waiting for it, so it is saved.
-            may_repeat = self.setup.run == "deploy" and contains(self.programs[n], "parallel")
+            is_replaced = self.setup.run in ("deploy", "crash")
+            may_repeat = is_replaced and contains(self.programs[n], "parallel")
             repeats = interrupted[name] if may_repeat and self.setup.handler != "tx" else 0
             problems[n] += self.effect_problems(name, effects[name], self.expected[n], repeats)
         for adapter in self.adapters:
@@ -284,7 +300,7 @@ class Batch:
             yield f"the job is {state} instead of {expected.state}: {error}"
         elif state == "completed" and result not in (expected.result, UNKNOWN):
             yield f"the result is {result}, not {expected.result}"
-        elif state == "dead" and error and "injected failure" not in error:
+        elif state == "dead" and error and not re.search("injected failure|was interrupted", error):
             yield f"the job died of an unexpected error: {error}"
 
     def effect_problems(self, name, values, expected, repeats):
@@ -309,16 +325,18 @@ def program_of(label):
 
 
 def steps_running_at_abort(adapter):
-    """Returns the steps that started, but had not been saved when their job was aborted."""
-    aborted, running = set(), {}
+    """Returns the steps that started, but had not been saved when their job was aborted or killed."""
+    aborted, held, running = set(), set(), {}
     for message in adapter.messages:
         if message.get("event") == "aborted":
             aborted.add(message["job"])
+        elif message.get("event") == "holding":
+            held.add(message["job"])
         elif message.get("event") == "step":
             running[message["name"]] = message["job"]
         elif message.get("event") == "stepped" and message["job"] not in aborted:
             running.pop(message["name"], None)
-    return [name for name, job in running.items() if job in aborted]
+    return [name for name, job in running.items() if job in aborted | held]
 
 
 def size(program):
