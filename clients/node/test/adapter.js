@@ -134,8 +134,8 @@ const actions = {
 		act({ [action]: value }, context).catch((error) => {
 			if (!(error instanceof jobq.StepFailed || error instanceof jobq.ChildFailed))
 				throw error;
-			const { step = null, message } = error;
-			tell({ event: 'rescued', job: context.job.id, step, message });
+			const { step = null, message, interrupted = false } = error;
+			tell({ event: 'rescued', job: context.job.id, step, message, interrupted });
 		}),
 	finally: ([action, value], context) =>
 		act({ [action]: value }, context).finally(() => actions.step(['cleanup', null], context)),
@@ -148,6 +148,23 @@ const actions = {
 		tell({ event: 'last_attempt', job: job.id, label, value: job.isLastAttempt }),
 	in_step: ([name, action, value], context) =>
 		context.job.step(name, () => actions[action](value, context)),
+	limited: ([name, maxAttempts, action, value], context) => {
+		const work = () => {
+			tell({ event: 'step', job: context.job.id, name });
+			return actions[action](value, context);
+		};
+		return context.job.step(name, work, { maxAttempts });
+	},
+	continue: ([payload, delay], { job }) => job.continueAsNew(payload, { delay }),
+	tally: async ([counts, left], context) => {
+		const { job } = context;
+		for (let i = 0; i < 10; i++) {
+			const [sender, n] = await job.suspend('m');
+			if (n !== counts[sender]++) throw new jobq.Discard(`${sender} sent ${n} out of order`);
+		}
+		if (left > 1) await job.continueAsNew([{ tally: [counts, left - 1] }]);
+		context.result = counts;
+	},
 	suspend: async ([name, timeout], { job }) => {
 		const payload = await job.suspend(name, { timeout });
 		tell({ event: 'signal', job: job.id, name, payload });
@@ -200,6 +217,8 @@ async function handler(list, job, tx) {
 	tell({
 		event: 'started',
 		job: job.id,
+		round: job.round,
+		key: job.idempotencyKey,
 		attempt: job.attempt,
 		name: job.name,
 		group: job.groupKey,

@@ -30,11 +30,12 @@ async function holdUntilAborted({ job, run }) {
 	run.isAborted = true;
 }
 
-async function step({ job, run }, name, work) {
-	const value = await job.step(name, () => {
+async function step({ job, run }, name, work, maxAttempts) {
+	const start = () => {
 		tell({ event: 'step', job: job.id, name, late: run.isAborted });
 		return work();
-	});
+	};
+	const value = await job.step(name, start, { maxAttempts });
 	tell({ event: 'stepped', job: job.id, name });
 	return value;
 }
@@ -57,7 +58,7 @@ async function waitForChildren({ job }, name, call) {
 
 // Each node receives the previous node's value, and returns its own.
 const nodes = {
-	effect(context, value, label, { ms, fail = 0, discard, tries = 1, hold }) {
+	effect(context, value, label, { ms, fail = 0, discard, tries = 1, hold, limit }) {
 		const name = label + context.suffix;
 		const work = async () => {
 			if (ms) await sleep(ms);
@@ -68,7 +69,7 @@ const nodes = {
 			else tell({ event: 'effect', name, value });
 			return { name, id: 1 };
 		};
-		return retry(tries, () => step(context, name, work));
+		return retry(tries, () => step(context, name, work, limit));
 	},
 	step: (context, value, label, body) =>
 		step(context, label + context.suffix, () => sequence(context, value, body)),
@@ -91,7 +92,7 @@ const nodes = {
 		} catch (error) {
 			if (error instanceof jobq.ChildFailed) return sequence(context, [], fallback);
 			if (!(error instanceof jobq.StepFailed)) throw error;
-			return sequence(context, [error.step, error.message], fallback);
+			return sequence(context, [error.step, error.message, error.interrupted], fallback);
 		}
 	},
 	async each(context, _, label, keys, body) {
@@ -114,6 +115,7 @@ const nodes = {
 		const meanwhile = await sequence(context, value, body);
 		return [await waitForChildren(context, label + suffix, started.result()), meanwhile];
 	},
+	continue: ({ job, suffix }, _, body) => job.continueAsNew([{ program: [body, suffix] }]),
 	async pages(context, value, label, count) {
 		const { job } = context;
 		for (let page = (job.checkpoint?.page ?? 0) + 1; page <= count; page++) {

@@ -52,6 +52,8 @@ export interface JobInfo {
 	groupKey: string | null;
 	/** The job's deduplication key, if any. */
 	uniqueKey: string | null;
+	/** The job's round, which starts at 1 and increases with each `job.continueAsNew()`. */
+	round: number;
 	/** The number of attempts so far, including a running one. */
 	attempt: number;
 	/** The maximum number of attempts, including the first. */
@@ -97,6 +99,7 @@ export interface JobRow {
 	priority: number | null;
 	group_key: string | null;
 	unique_key: string | null;
+	round: number;
 	attempt: number;
 	max_attempts: number | null;
 	worker: string | null;
@@ -140,6 +143,7 @@ export function toJobInfo(row: JobRow): JobInfo {
 		priority: row.priority,
 		groupKey: row.group_key,
 		uniqueKey: row.unique_key,
+		round: row.round,
 		attempt: row.attempt,
 		maxAttempts: row.max_attempts,
 		worker: row.worker,

@@ -20,6 +20,8 @@ export type ClaimRow = [
 	enqueuedAt: number,
 	attemptsUsed: number,
 	flags: number,
+	round: number,
+	lastWait: string | null,
 ];
 
 // The bits of a ClaimRow's flags.

@@ -93,6 +93,7 @@ export class Failures {
 		const failure = failureOf(thrown);
 		if (!failure?.isFinal) return thrown;
 		this.failedFinally = true;
+		if (!failure.isHandled) this.errorHint = failure.hint ?? null;
 		return failure.original;
 	}
 }

@@ -6,6 +6,7 @@
 import { sqlstate } from '../db/database';
 import type { Awaitable, MaybeObject } from '../db/types';
 import { joinTruncated } from './error-text';
+import { StepFailed } from './outcomes';
 import { serializeResult, type SerializedResult } from './step-result';
 
 // A failure is saved as a step of its own, which also restores the job's attempts.
@@ -14,12 +15,13 @@ export const FAILURE_PREFIX = 'jobq.failed:';
 const MAX_MESSAGE_BYTES = 2000;
 const IN_FAILED_TRANSACTION = '25P02';
 
-// What jobq keeps on a StepFailed or ChildFailed, hidden from the handler.
+// What jobq keeps on an error that a retry may not change, hidden from the handler.
 export interface FinalFailure {
 	original: unknown; // what the job's error will be if this one leaves the handler
 	unsaved: unknown; // the value to save, or null if an earlier run has saved it
 	mayRepeat: boolean; // whether the step runs again if the handler retries it at once
 	isFinal: boolean; // whether the job dies if this error leaves the handler
+	hint?: string; // what to do about the dead job
 	isHandled?: boolean; // the handler has gone on from it, which also makes it final
 }
 
@@ -27,6 +29,22 @@ const FAILURE = Symbol('jobq.failure');
 
 export function failureOf(error: unknown): FinalFailure | undefined {
 	return (error as MaybeObject)?.[FAILURE] as FinalFailure | undefined;
+}
+
+export function setFailure<T extends object>(error: T, failure: FinalFailure): T {
+	return Object.defineProperty(error, FAILURE, { value: failure, configurable: true });
+}
+
+// A step's failure is saved as its message, or as an object if it was interrupted.
+type SavedFailure = string | { message: string; interrupted: true };
+
+export const toSavedFailure = ({ message, interrupted }: StepFailed): SavedFailure =>
+	interrupted ? { message, interrupted } : message;
+
+export function fromSavedFailure(step: string, result: unknown): StepFailed {
+	const saved = result as SavedFailure;
+	if (typeof saved === 'string') return new StepFailed(step, saved);
+	return new StepFailed(step, saved.message, saved.interrupted);
 }
 
 interface StepStore {
@@ -51,7 +69,7 @@ export class FinalFailures {
 
 	// Records a failure that the handler is about to receive, and returns its error.
 	add(name: string, error: Error, failure: FinalFailure): Error {
-		this.#errors.set(name, Object.defineProperty(error, FAILURE, { value: failure }));
+		this.#errors.set(name, setFailure(error, failure));
 		return error;
 	}
 

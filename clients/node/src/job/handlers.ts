@@ -29,6 +29,13 @@ export interface Registration extends Pick<DefineOptions<unknown>, 'queue' | 'pa
 	name: string;
 	aroundJob: JobMiddleware[];
 	handler: Handler;
+	// Serializes the job's next round inside its enqueue middleware, and passes it to send(). The
+	// headers are null if there is no middleware that could have changed them.
+	serializeRound: <T>(
+		payload: unknown,
+		headers: Job['headers'],
+		send: (payload: string, headers: string | null) => Promise<T>,
+	) => Promise<T>;
 }
 
 // What defineJob() returns, including the properties that are not public.

@@ -105,10 +105,10 @@ class InlineRunner implements JobWriter {
 	// Runs the handler inside a savepoint. This emulates a transactional handler's transaction, and
 	// keeps a failed query from aborting the test's transaction.
 	async #run(run: JobRun, definition: InternalDefinition): Promise<void> {
-		const { parse = (payload: unknown) => payload, aroundJob, backoff } = definition;
+		const { parse = (payload: unknown) => payload, aroundJob } = definition;
 		const handler = requireHandler(definition);
 		const job = createJob(run, this, {
-			backoff,
+			definition,
 			log: this.#log,
 			rollsBack: Boolean(handler.tx),
 		});

@@ -24,6 +24,7 @@ export class JobRun extends Lifecycle {
 	readonly id: string;
 	readonly token: string;
 	readonly name: string;
+	readonly round: number;
 	readonly attempt: number;
 	readonly maxAttempts: number;
 	readonly leaseDuration: number;
@@ -39,6 +40,7 @@ export class JobRun extends Lifecycle {
 	readonly isChild: boolean;
 	readonly isBatchMember: boolean;
 	readonly hasFinishedWaits: boolean; // earlier runs have received a signal or a timeout
+	unreachedWait: string | null; // the wait that woke the job, until the handler reaches it
 	slots!: QueueSlots<JobRun>; // set by Claimer; may represent a queue pattern such as "mail*"
 	leaseExpiresAt: number; // local estimate, in performance.now() time
 	waitingSince = 0; // when the job began to wait for a slot
@@ -91,6 +93,8 @@ export class JobRun extends Lifecycle {
 		this.isChild = (row[15] & IS_CHILD) !== 0;
 		this.isBatchMember = (row[15] & IS_BATCH_MEMBER) !== 0;
 		this.hasFinishedWaits = (row[15] & HAS_FINISHED_WAITS) !== 0;
+		this.round = row[16];
+		this.unreachedWait = row[17];
 		this.leaseExpiresAt = claimedAt + this.leaseDuration;
 	}
 

@@ -35,8 +35,19 @@ function dropResult(run: JobRun, refusal: Refusal, isTooLarge: boolean, log: Wor
 	return droppedMarker(refusal.reason);
 }
 
+// This cannot be an error, because a deploy may have removed the wait on purpose.
+function warnIfWaitSkipped(run: JobRun, log: WorkerLog): void {
+	if (run.unreachedWait === null) return;
+	const message =
+		`returned without reaching the wait that woke it (${run.unreachedWait}), so this replay ` +
+		'took another path. Read the clock, random values and other changing data inside a step';
+	log.job('warn', run, message);
+	run.unreachedWait = null;
+}
+
 // Returns a handler's result as JSON text, or null if it has none. May throw as dropResult() does.
 export function encodeResult(run: JobRun, value: unknown, log: WorkerLog): SqlValue {
+	warnIfWaitSkipped(run, log);
 	if (value === undefined) return null;
 	const result = serializeResult(value);
 	return 'text' in result ? result.text : dropResult(run, result, false, log);

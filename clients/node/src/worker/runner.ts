@@ -212,8 +212,13 @@ export class JobRunner {
 	}
 
 	#callHandler(run: JobRun, definition: Registration): unknown {
-		const { parse, handler, aroundJob, backoff } = definition;
-		const settings = { backoff, log: this.#log, rollsBack: false, maxMemory: this.maxMemory };
+		const { parse, handler, aroundJob } = definition;
+		const settings = {
+			definition,
+			log: this.#log,
+			rollsBack: false,
+			maxMemory: this.maxMemory,
+		};
 		const job = createJob(run, this.results, settings);
 		const hasTx = Boolean(handler.tx);
 		const invoke = (handle: HandlerFunction) => {
@@ -247,8 +252,8 @@ export class JobRunner {
 	}
 
 	async #callInTransaction(run: JobRun, definition: Registration, value: unknown): Promise<void> {
-		const { handler, backoff } = definition;
-		const settings = { backoff, log: this.#log, rollsBack: true };
+		const { handler } = definition;
+		const settings = { definition, log: this.#log, rollsBack: true };
 		if (run.hasPredecessor) await this.results.flush(run); // complete a group's jobs in order
 		let began = false;
 		const poolTimer = this.#startPoolTimer(run);

@@ -150,7 +150,7 @@ class HandlerProcess {
 
 	// Runs a job in this process. The caller must await waitUntilReady() first.
 	async run(payload: unknown, job: Job): Promise<unknown> {
-		const { lifecycle, maxMemory } = internals(job);
+		const { lifecycle, settings } = internals(job);
 		const { signal, attemptsUsed, attemptLimit } = lifecycle;
 		if (!this.alive) throw this.#error;
 		if (signal.aborted) throw new Error('the job was aborted before its handler started');
@@ -169,7 +169,7 @@ class HandlerProcess {
 				this.#send({
 					run: pickJobFields(job),
 					payload,
-					maxMemory,
+					...settings,
 					attemptsUsed,
 					attemptLimit,
 				});
@@ -287,7 +287,7 @@ class HandlerProcess {
 			this.#pendingRun?.reject(error);
 		} else {
 			const { call, args, callId } = message;
-			const isWait = call === 'suspend' || call === 'awaitChildren';
+			const isWait = ['suspend', 'awaitChildren', 'continueAsNew'].includes(call);
 			try {
 				if (isWait) lifecycle.maySuspend = true;
 				if (call === 'wouldRetry') args[0] = deserializeError(args[0] as SerializedError);

@@ -5,7 +5,7 @@
 
 import type { AbortReason } from '../../job/job';
 import type { Failures } from '../../job/failures';
-import type { JobFields, JobStore } from '../../job/running-job';
+import type { JobFields, JobStore, ProcessSettings } from '../../job/running-job';
 import type { SerializedResult } from '../../job/step-result';
 import type { SerializedError } from './error-serialization';
 
@@ -17,6 +17,7 @@ export const JOB_FIELDS: (keyof JobFields)[] = [
 	'queue',
 	'payload',
 	'checkpoint',
+	'round',
 	'attempt',
 	'maxAttempts',
 	'groupKey',
@@ -34,10 +35,9 @@ export interface RemoteJob extends Omit<JobStore, 'runChildren' | 'wouldRetry'> 
 // Identifies one run of a job, so that late messages from an earlier run can be ignored.
 export const runId = ({ id, token }: JobFields) => `${id}/${token}`;
 
-export interface RunMessage {
+export interface RunMessage extends ProcessSettings {
 	run: JobFields;
 	payload: unknown;
-	maxMemory: number | undefined;
 	attemptsUsed: number;
 	attemptLimit: number;
 }
