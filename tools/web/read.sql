@@ -143,7 +143,7 @@ FROM (SELECT jsonb_array_elements_text($1::jsonb -> 'job_ids')::bigint LIMIT 50)
 --- job any
 SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt,
 	j.max_attempts, j.crashes, j.run_at, j.lease_expires_at, j.worker, j.enqueued_at, j.started_at,
-	j.finished_at, j.deadline_at, j.unique_key, j.expires_at, j.cost, j.outdated,
+	j.finished_at, j.deadline_at, j.unique_key, j.expires_at, j.cost, j.outdated, j.round,
 	t.texts[1] AS payload, t.texts[2] AS headers, t.texts[3] AS result,
 	CASE WHEN p.shown THEN left(j.progress::text, 1000) END AS progress
 FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
@@ -172,8 +172,8 @@ WHERE r.kind NOT IN ('counts', 'last_dequeue')
 
 --- timeline any
 -- The libraries save a child call as the step jobq.children:NAME, and a handled failure as
--- jobq.failed:STEP, whose result is a message or an array of the unsuccessful children. A failed
--- child call has both steps, and we return only the failure.
+-- jobq.failed:STEP, whose result is a message, an object with one, or an array of the unsuccessful
+-- children. A failed child call has both steps, and we return only the failure.
 WITH part AS (
 	SELECT *, kind = 'step' AND starts_with(name, 'jobq.failed:') AS failed
 	FROM jobq._timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
@@ -189,6 +189,7 @@ SELECT t.kind, t.attempt, t.started_at, t.finished_at, t.worker,
 			SELECT string_agg(concat('job ', c ->> 'id', ' (', c ->> 'state', ')',
 				': ' || split_part(c ->> 'error', E'\n', 1)), E'\n')
 			FROM jsonb_array_elements(t.result) c)
+		WHEN 'object' THEN t.result ->> 'message'
 		ELSE t.result #>> '{}' END, 600) END AS message,
 	CASE WHEN s.shown AND NOT t.failed THEN left(nullif(t.result, 'null')::text, 120) END AS result
 FROM (

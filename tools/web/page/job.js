@@ -313,6 +313,7 @@ function detailsPanel(job, { at, timeline }) {
 				job.group_key,
 			),
 		'Unique key': job.unique_key && code(withRevealButtons(job.unique_key, job)),
+		Round: job.round > 1 && formatNumber(job.round),
 		Attempts: job.attempt !== null && `${job.attempt} of ${job.max_attempts} used`,
 		Crashes: job.crashes > 0 && `${job.crashes} in a row`,
 		Priority: job.priority !== null && String(job.priority),

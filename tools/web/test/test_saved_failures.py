@@ -133,3 +133,13 @@ def test_child_and_bulk_retries_mention_saved_failures(web, open_page):
     page.show(web.url, "queue/parcels/dead")
     page.click("Retry all")
     page.get("dialog", "will get the same failure again")
+
+
+def test_job_page_shows_the_current_round_and_its_interrupted_step(web, open_page):
+    lease = start_saga(web)
+    web.sql("SELECT jobq.continue_as_new(%s, %s)", *lease)
+    save_step(web, claim(web), "jobq.failed:post", {"message": "cut short", "interrupted": True})
+    page = open_page(screen=f"job/{lease[0]}")
+    page.wait_for_text("post failed\ncut short")
+    assert "Round\n2\n" in page.text() and step_rows(page) == ["post, failed"]
+    maybe_take_pictures(page, "second-round")
