@@ -95,7 +95,7 @@ class Batch:
             try:
                 self.database.run(f"""
                     CREATE TABLE effect (name text, value json);
-                    SELECT jobq.create_queue('q', backoff_base => '0',
+                    SELECT jobq.create_queue('q', backoff_base => '0', on_crash => 'retry',
                         max_attempts => {MAX_ATTEMPTS});
                     SELECT jobq.grant_queue('q', 'app', '{{enqueue,consume}}')""")
                 getattr(self, "run_" + self.setup.handler, self.run_on_worker)()

@@ -49,8 +49,7 @@ class Check:
 
     def send(self, job, sender, count):
         """Sends numbered signals, and repeats some of them as a webhook would."""
-        connection = psycopg2.connect(self.database.connection.dsn)
-        connection.autocommit = True
+        connection = self.database.server.connect(self.database.name)
         cursor, n = connection.cursor(), 0
         while n < count and not self.is_over:
             values = job, json.dumps([sender, n]), f"{sender}:{n}"

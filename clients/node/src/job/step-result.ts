@@ -40,7 +40,7 @@ export function unserializableValue(error: unknown): object {
 	};
 }
 
-// Saves the error in run.failures.fatalError, so that the job fails even if the handler catches the error.
+// Records a fatal error, so that the job fails even if the handler catches it.
 function recordFatalError(run: Lifecycle, name: string, reason: string, cause?: unknown): Error {
 	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
 	return (run.failures.fatalError ??= new WorkflowError(
