@@ -109,6 +109,17 @@ def run_step(job: jobq.Job, name: str, value: Any) -> Any:
     return value
 
 
+async def tally(job: jobq.Job, counts: list[int], rounds: int) -> list[int]:
+    for _ in range(10):
+        sender, n = await answer_of(job.suspend("m"))
+        if n != counts[sender]:
+            raise jobq.Discard(f"{sender} sent {n} out of order")
+        counts[sender] += 1
+    if rounds > 1:
+        await answer_of(job.continue_as_new([{"tally": [counts, rounds - 1]}]))
+    return counts
+
+
 async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     """Performs one scripted action. A return value other than None becomes the job's result."""
     if kind == "first":
@@ -163,8 +174,14 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
         try:
             await act(value[0], value[1], job, db)
         except (jobq.StepFailed, jobq.ChildFailed) as error:
-            step = getattr(error, "step", None)
-            tell(event="rescued", job=str(job.id), step=step, message=str(error))
+            step, interrupted = getattr(error, "step", None), getattr(error, "interrupted", False)
+            tell(
+                event="rescued",
+                job=str(job.id),
+                step=step,
+                message=str(error),
+                interrupted=interrupted,
+            )
     elif kind == "finally":
         try:
             await act(value[0], value[1], job, db)
@@ -180,6 +197,17 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
         tell(event="last_attempt", job=str(job.id), label=value, value=job.is_last_attempt)
     elif kind == "in_step":
         await answer_of(job.step(value[0], lambda: maybe_plain(act)(value[1], value[2], job, db)))
+    elif kind == "limited":
+
+        def work() -> Any:
+            tell(event="step", job=str(job.id), name=value[0])
+            return maybe_plain(act)(value[2], value[3], job, db)
+
+        await answer_of(job.step(value[0], work, max_attempts=value[1]))
+    elif kind == "continue":
+        await answer_of(job.continue_as_new(value[0], delay=value[1]))
+    elif kind == "tally":
+        return await tally(job, *value)
     elif kind == "suspend":
         payload = await answer_of(job.suspend(*value))
         tell(event="signal", job=str(job.id), name=value[0], payload=payload)
@@ -228,6 +256,8 @@ async def play(actions: list[dict[str, Any]], job: jobq.Job, db: Any = None) -> 
     tell(
         event="started",
         job=str(job.id),
+        round=job.round,
+        key=job.idempotency_key,
         attempt=job.attempt,
         name=job.name,
         group=job.group_key,
@@ -459,7 +489,7 @@ def summary(call: str, value: Any) -> Any:
             "has_oldest": value.oldest_ready_age is not None,
         }
     if isinstance(value, jobq.JobInfo):
-        names = ("queue", "name", "state", "ended", "attempt", "last_error", "error_kind")
+        names = ("queue", "name", "state", "ended", "round", "attempt", "last_error", "error_kind")
         result = {"result": result_of(value), "result_dropped": value.result_dropped}
         return {"id": str(value.id), **result, **{name: getattr(value, name) for name in names}}
     return str(value) if call == "find_job" and value else value

@@ -95,12 +95,12 @@ class Program:
             value = await getattr(self, f"run_{kind}")(value, *arguments)
         return value
 
-    async def step(self, name: str, work: Any) -> Any:
+    async def step(self, name: str, work: Any, limit: int | None = None) -> Any:
         async def announced() -> Any:
             tell(event="step", job=str(self.job.id), name=name, late=self.aborted.is_set())
             return await answer_of(work())
 
-        value = await answer_of(self.job.step(name, maybe_plain(announced)))
+        value = await answer_of(self.job.step(name, maybe_plain(announced), max_attempts=limit))
         tell(event="stepped", job=str(self.job.id), name=name)
         return value
 
@@ -136,8 +136,8 @@ class Program:
 
         for _ in range(options.get("tries", 1) - 1):
             with contextlib.suppress(BaseException):
-                return await self.step(name, work)
-        return await self.step(name, work)
+                return await self.step(name, work, options.get("limit"))
+        return await self.step(name, work, options.get("limit"))
 
     async def run_step(self, value: Any, label: str, body: list[Any]) -> Any:
         return await self.step(label + self.suffix, lambda: self.sequence(value, body))
@@ -165,7 +165,7 @@ class Program:
         except jobq.ChildFailed:
             return await self.sequence([], fallback)
         except jobq.StepFailed as error:
-            return await self.sequence([error.step, str(error)], fallback)
+            return await self.sequence([error.step, str(error), error.interrupted], fallback)
 
     async def run_each(self, _: Any, label: str, keys: list[str], body: list[Any]) -> Any:
         loaded = await self.step(label + self.suffix, lambda: dict.fromkeys(keys, 1))
@@ -190,6 +190,9 @@ class Program:
         result = await answer_of(started.result())
         tell(event="stepped", job=str(self.job.id), name=name)
         return [result, meanwhile]
+
+    async def run_continue(self, _: Any, body: list[Any]) -> Any:
+        return await answer_of(self.job.continue_as_new([{"program": [body, self.suffix]}]))
 
     async def run_pages(self, value: Any, label: str, count: int) -> Any:
         for page in range((self.job.checkpoint or {"page": 0})["page"] + 1, count + 1):

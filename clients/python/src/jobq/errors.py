@@ -78,9 +78,9 @@ class Discard(Exception):
 class StepFailed(Discard):
     """Raised by `job.step` once a step has failed for good.
 
-    That happens when the step raises `Discard`, when it uses the job's last attempt, or when the
-    backoff function gives up on its error. Catch it to undo earlier steps or to fall back, with
-    `except*` around a `TaskGroup`. If it leaves the handler, the job is marked dead.
+    That happens when the step raises `Discard`, when it uses its own or the job's last attempt, or
+    when the backoff function gives up on its error. Catch it to undo earlier steps or to fall back,
+    with `except*` around a `TaskGroup`. If it leaves the handler, the job is marked dead.
 
     Once the handler goes on to another step, wait or checkpoint, the failure is saved, and every
     replay gets the same `StepFailed`. It therefore has the message of the step's error, but no
@@ -88,13 +88,17 @@ class StepFailed(Discard):
 
     Attributes:
         step: The name that was passed to `job.step`.
+        interrupted: Whether the step's last attempt was cut short, as by a crash or by cancelling
+            its task, so that its work may or may not have been done. That can happen only to a step
+            with `max_attempts`, or one around it.
     """
 
     __slots__ = ("_jobq_failure",)  # a slot, so that pickle and vars() leave it out
     _jobq_failure: Any
 
-    def __init__(self, step: str, message: str) -> None:
+    def __init__(self, step: str, message: str, interrupted: bool = False) -> None:
         self.step = step
+        self.interrupted = interrupted
         super().__init__(step, message)  # pickle calls the constructor with these
 
     def __str__(self) -> str:
@@ -130,7 +134,7 @@ def dropped_reason(result: object) -> str | None:
 
 
 class Suspended(BaseException):
-    """Raised to exit a handler that has to wait for a signal or for child jobs.
+    """Raised to exit a handler that has to wait for a signal, its child jobs or its next round.
 
     Every later step or wait in that run raises it too. Like `asyncio.CancelledError`, it is not an
     `Exception`, so `except Exception` lets it through. If you do catch it, re-raise it.
@@ -138,8 +142,8 @@ class Suspended(BaseException):
 
     def __str__(self) -> str:
         return (
-            "the job is suspended until its signal arrives or its child jobs finish. If you catch"
-            " this error, re-raise it"
+            "the job is waiting for a signal, its child jobs or its next round. If you catch this"
+            " error, re-raise it"
         )
 
 
@@ -167,7 +171,8 @@ class ChildFailed(Exception):
     """Raised by `job.run`, `job.run_many` and `ChildHandle.result` if a child did not complete.
 
     Once the handler goes on to another step, wait or checkpoint, the failure is saved. Every replay
-    then gets the same `ChildFailed`, even if someone retries the child.
+    then gets the same `ChildFailed`, even if someone retries the child. If the error leaves the
+    handler before that, the parent is retried, unless a child was discarded.
 
     Attributes:
         children: A `Child` for each payload, in order, including those that completed.

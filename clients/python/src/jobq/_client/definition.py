@@ -41,6 +41,8 @@ P = TypeVar("P")
 T = TypeVar("T")
 Function = Callable[..., Any]
 
+MAX_ROUNDS = 1000  # in perform()
+
 _PAYLOAD_DERIVED_OPTIONS = ("group_key", "unique_key", "cost")
 _UNIQUE_KEY_OPTIONS = ("on_conflict", "unique_for", "max_delay")
 _OPTION_TYPES = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
@@ -275,6 +277,23 @@ class Definition(BaseDefinition[P]):
                 "children",
             )
 
+    @contextlib.contextmanager
+    def serialize_round(
+        self, run: JobRun, payload: P, in_middleware: bool = True
+    ) -> Iterator[tuple[str, str | None]]:
+        """Internal: builds the payload and headers for `jobq.continue_as_new`.
+
+        The headers are None if there is no middleware that could have changed them.
+        """
+        text = self.codec.serialize(payload)
+        if not (in_middleware and self.around_enqueue):
+            yield text, None
+            return
+        job = NewJob(run.name or self.name, run.queue, json.loads(text), dict(run.headers))
+        with middleware.run_enqueue_middleware(self.around_enqueue, [job]):
+            headers = to_jsonb(job.headers or {}, "headers") if job.headers or run.headers else None
+            yield to_jsonb(job.payload, "payload"), headers
+
     def _with_defaults(
         self, function: str, payloads: list[P], options: dict[str, Any]
     ) -> dict[str, Any]:
@@ -461,7 +480,8 @@ class Definition(BaseDefinition[P]):
         propagate to the caller. A returned `Snooze`, `RetryIn` or `Discard` is raised, too.
 
         Nothing is retried or replayed, so `job.is_last_attempt` is true, and a step's first error
-        raises `StepFailed` in the handler. Use `run_all` to test retries.
+        raises `StepFailed` in the handler. Use `run_all` to test retries. After
+        `job.continue_as_new`, the next round starts at once, for up to 1,000 rounds.
 
         Args:
             payload: The job's input, stored as JSON.
@@ -484,9 +504,28 @@ class Definition(BaseDefinition[P]):
 
     def call_in_memory(self, payload: P, writer: InMemoryWriter, checkpoint: object = None) -> Any:
         """Internal: calls the handler for `perform`, and returns its unchecked result."""
-        stored = as_stored(json.loads(self.codec.serialize(payload)))
-        run = JobRun(0, "0", self.name, self.queue, stored)
-        run.definition = self
+        writer.payload = self.codec.serialize(payload)
+        while True:
+            with writer.until_next_round():
+                value = self._call_round(writer, checkpoint)
+                return self._await_rounds(value, writer) if inspect.isawaitable(value) else value
+            checkpoint = None
+
+    async def _await_rounds(self, first_round: Awaitable[Any], writer: InMemoryWriter) -> Any:
+        with writer.until_next_round():
+            return await first_round
+        while True:
+            with writer.until_next_round():
+                return await self._call_round(writer, None)
+
+    def _call_round(self, writer: InMemoryWriter, checkpoint: object) -> Any:
+        if writer.round > MAX_ROUNDS:
+            raise RuntimeError(
+                f'job "{self.name}" is still continuing as new after {MAX_ROUNDS} rounds: give it a'
+                " reason to return, or test it with run_all() and its ahead option"
+            )
+        run = JobRun(0, "0", self.name, self.queue, as_stored(json.loads(writer.payload)))
+        run.definition, run.round = self, writer.round
         run.priority = self._defaults.get("priority", run.priority)
         run.enqueued_at = time.time_ns() // 1000
         run.writer = writer
@@ -651,7 +690,7 @@ def job_many(
     - A job's timeout includes the time spent filling the chunk. The handler is only aborted once
       every job in the chunk has been aborted.
     - Middleware runs around each job, but its context variables do not reach the handler.
-    - `tx`, `suspend` and `processes` are not supported.
+    - `tx`, `suspend`, `continue_as_new` and `processes` are not supported.
 
     Args:
         queue: The queue name. The first enqueue creates the queue, if your role may create queues.

@@ -76,6 +76,8 @@ class JobInfo:
     """The job's group key, if any."""
     unique_key: str | None
     """The job's deduplication key, if any."""
+    round: int
+    """The job's round, which starts at 1 and increases with each `job.continue_as_new`."""
     attempt: int
     """The number of attempts so far, including a running one."""
     max_attempts: int | None

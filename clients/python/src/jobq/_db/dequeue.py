@@ -34,7 +34,7 @@ _FIND_EXTENSION_SQL = "SELECT 1 FROM pg_extension WHERE extname = 'jobq'"
 # A claimed job. The fields are: ID and token (both as text), name, payload, attempt, max_attempts,
 # milliseconds until lease expiry, milliseconds until the deadline, queue, group_key, headers,
 # steps, priority, enqueued_at in microseconds since the Unix epoch, the number of attempts that
-# count toward the limit, and the sum of these flags.
+# count toward the limit, the sum of the flags below, the round, and the wait that woke the job.
 ClaimRow = list[Any]
 CRASH_USES_ATTEMPT = 1
 IS_CHILD = 2

@@ -24,12 +24,15 @@ class Action(enum.IntEnum):
     UPDATE = enum.auto()  # log lines as a JSON array, the last line's sequence number, cost
     PROGRESS = enum.auto()  # value
     STEP = enum.auto()  # name, result
+    START_STEP = enum.auto()  # name, this run's starts, max_attempts
     CHECKPOINT = enum.auto()  # value
     SPAWN = enum.auto()  # step name, child jobs, the child jobs' queue
     FINISHED_WAITS = enum.auto()  # fetches the results of earlier waits and child jobs
+    DISCARDED_CHILD = enum.auto()  # the IDs of dead child jobs
     COMPLETE = enum.auto()  # result
     SUSPEND = enum.auto()  # name, timeout, run_at, any_of
     AWAIT = enum.auto()  # step name, child jobs, the child jobs' queue
+    CONTINUE_AS_NEW = enum.auto()  # payload, delay, headers
     FAIL = enum.auto()  # error, retry_in, retry
     COOL_DOWN = enum.auto()  # queue, group key, delay; must take effect before RELEASE
     RELEASE = enum.auto()  # delay, reason, whether the job could not get its transaction
@@ -49,7 +52,7 @@ class Action(enum.IntEnum):
     QUERY = enum.auto()  # any statement, followed by its parameters; never batched
 
 
-WAIT_ACTIONS = (Action.SUSPEND, Action.AWAIT)  # these may release the lease
+WAIT_ACTIONS = (Action.SUSPEND, Action.AWAIT, Action.CONTINUE_AS_NEW)  # may release the lease
 
 
 def _unnest_sql(**columns: str) -> str:
@@ -74,6 +77,8 @@ _ACTION_STATEMENTS = {
         FROM {_unnest_sql(value="jsonb")}""",
     Action.STEP: f"""SELECT n::text, jobq._step(job, token, name, value, false), NULL
         FROM {_unnest_sql(name="text", value="jsonb")}""",
+    Action.START_STEP: f"""SELECT n::text, jobq._start_step(job, token, name, starts, max), NULL
+        FROM {_unnest_sql(name="text", starts="int", max="int")}""",
     Action.CHECKPOINT: f"""SELECT n::text,
         jobq._step(job, token, '{CHECKPOINT_STEP}', value, true), NULL
         FROM {_unnest_sql(value="jsonb")}""",
@@ -83,6 +88,8 @@ _ACTION_STATEMENTS = {
         FROM {_unnest_sql(name="text", jobs="jsonb", queue="text")}""",
     Action.FINISHED_WAITS: f"""SELECT n::text, NULL, jobq._finished_waits(job, token)
         FROM {_unnest_sql()}""",
+    Action.DISCARDED_CHILD: f"""SELECT n::text, NULL,
+        jobq._discarded_child(job, token, ids::bigint[]) FROM {_unnest_sql(ids="text")}""",
     Action.SUSPEND: f"""SELECT n::text, status, payload::text
         FROM {_unnest_sql(name="text", timeout="interval", run_at="timestamptz", any_of="text")},
             jobq.suspend(job, token, name, timeout, run_at, any_of::text[])""",
@@ -94,6 +101,10 @@ _ACTION_STATEMENTS = {
             FROM jobq.await(job, token, jobq.spawn(job, token, name, jobs))
                 WITH ORDINALITY a (status, job_id, state, result, error, i)
             WHERE NOT jobq._can_create_queue(queue)) children""",
+    # This ends the run as the other waits do, so it gets their status.
+    Action.CONTINUE_AS_NEW: f"""SELECT n::text,
+        replace(jobq.continue_as_new(job, token, value, delay, headers), 'continued', 'suspended'),
+        NULL FROM {_unnest_sql(value="jsonb", delay="interval", headers="jsonb")}""",
     Action.FAIL: """SELECT n, status, NULL
         FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4, retries => $5)
             WITH ORDINALITY r (job_id, status, n)

@@ -97,6 +97,8 @@ class Failures:
         # A handler that was kept from going on, perhaps from undoing its work, must be retried.
         if calls and (was_interrupted or is_handled(error)) and not self._is_failed_call(error):
             self.error_hint = calls[0].hint()
+            if (failure := failure_of(calls[0].error)) is not None:
+                failure.is_final = False
             return calls[0].error
         return self.original_error(error)
 
@@ -106,4 +108,6 @@ class Failures:
         if failure is None or not failure.is_final:
             return error
         self.failed_finally = True
+        if not failure.is_handled:
+            self.error_hint = failure.hint
         return error if failure.original is None else failure.original

@@ -24,17 +24,22 @@ _IN_FAILED_TRANSACTION = "25P02"
 
 @dataclasses.dataclass
 class FinalFailure:
-    """What jobq keeps on a StepFailed or ChildFailed, hidden from the handler."""
+    """What jobq keeps on an error that a retry may not change, hidden from the handler."""
 
     original: BaseException | None  # replaces a StepFailed that leaves the handler
     unsaved: Any  # the value to save, or None once it is saved
     may_repeat: bool  # whether the step runs again if the handler retries it at once
     is_final: bool  # whether the job dies if this error leaves the handler
+    hint: str | None = None  # what to do about the dead job
     is_handled: bool = False  # the handler has gone on from it, which also makes it final
 
 
 def failure_of(error: BaseException | None) -> FinalFailure | None:
     return getattr(error, "_jobq_failure", None)
+
+
+def set_failure(error: Any, failure: FinalFailure) -> None:
+    error._jobq_failure = failure
 
 
 def is_handled(error: BaseException) -> bool:
@@ -44,6 +49,17 @@ def is_handled(error: BaseException) -> bool:
 def failure_message(error: BaseException) -> str:
     """Returns the message of a step's error, in a form that can be stored without change."""
     return join_truncated([error_message(error) or "the step failed"], MAX_MESSAGE_BYTES)
+
+
+def to_saved_failure(error: StepFailed) -> Any:
+    """A step's failure is saved as its message, or as an object if it was interrupted."""
+    return {"message": str(error), "interrupted": True} if error.interrupted else str(error)
+
+
+def from_saved_failure(step: str, saved: Any) -> StepFailed:
+    if isinstance(saved, str):
+        return StepFailed(step, saved)
+    return StepFailed(step, saved["message"], saved["interrupted"])
 
 
 class FinalFailures:
@@ -60,7 +76,7 @@ class FinalFailures:
 
     def add(self, name: str, error: StepFailed | ChildFailed, failure: FinalFailure) -> None:
         """Records a failure that the handler is about to receive."""
-        error._jobq_failure = failure
+        set_failure(error, failure)
         with self._lock:
             self._errors[name] = error
 

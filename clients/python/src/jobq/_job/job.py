@@ -12,19 +12,27 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import Any, TypeVar, Unpack, overload
 
+from .. import _text
 from .._checks import as_list, check_function
 from .._db.json import as_stored
 from .._db.value_check import Mode, WrongType, to_jsonb
 from .._db.values import Time
 from .._literals import AbortReason, RunOutcome
 from .._text import Interval
-from ..errors import Discard, StepFailed, raise_if_outcome
-from . import waits
+from ..errors import Discard, Snooze, StepFailed, raise_if_outcome, unwrap_exception_group
+from . import step_attempts, waits
 from .actions import CHECKPOINT_STEP
 from .backoff import would_retry
 from .enqueue_options import ChildOptions
 from .error_text import error_text
-from .final_failures import FAILURE_PREFIX, FinalFailure, failure_message, failure_of
+from .final_failures import (
+    FAILURE_PREFIX,
+    FinalFailure,
+    failure_message,
+    failure_of,
+    from_saved_failure,
+    to_saved_failure,
+)
 from .lifecycle import run_sync
 from .result_codec import ResultCodec, codec_for
 from .run import BaseDefinition, JobRun, check_definition
@@ -78,11 +86,21 @@ class Job:
 
     @property
     def id(self) -> int:
-        """The job ID.
-
-        It stays the same across attempts, so you can use it as an idempotency key.
-        """
+        """The job ID."""
         return self._run.id
+
+    @property
+    def idempotency_key(self) -> str:
+        """A key for deduplicating side effects, which is the same in every attempt.
+
+        It is the job ID, followed from the second round on by `r` and the round, as in `"42r2"`.
+        """
+        return str(self.id) if self.round == 1 else f"{self.id}r{self.round}"
+
+    @property
+    def round(self) -> int:
+        """The job's round, which starts at 1 and increases with each `continue_as_new`."""
+        return self._run.round
 
     @property
     def token(self) -> int:
@@ -172,7 +190,7 @@ class Job:
         - `"failed"`: the attempt failed. The job is retried or marked dead.
         - `"timeout"`: the attempt failed by exceeding its timeout.
         - `"snoozed"`: the handler raised `Snooze`.
-        - `"suspended"`: the job is waiting for a signal or for child jobs.
+        - `"suspended"`: the job is waiting for a signal or for child jobs, or has continued as new.
         - `"cancelled"`: the handler stopped because the job was cancelled.
         - `"released"`: the job returns to its queue without using an attempt, as in a shutdown.
         - `"lost"`: the lease was lost, so the handler's result is ignored.
@@ -273,16 +291,35 @@ class Job:
     # awaited depends on whether the handler is async.
     @overload
     def step(
-        self, name: str, function: _AsyncFunction[T], *, returns: object = None
+        self,
+        name: str,
+        function: _AsyncFunction[T],
+        *,
+        returns: object = None,
+        max_attempts: int | None = None,
     ) -> _CoroutineOf[T]: ...
     @overload
-    def step(self, name: str, function: Callable[[], object], *, returns: object = None) -> Any: ...
-    def step(self, name: str, function: Callable[[], Any], *, returns: object = None) -> Any:
+    def step(
+        self,
+        name: str,
+        function: Callable[[], object],
+        *,
+        returns: object = None,
+        max_attempts: int | None = None,
+    ) -> Any: ...
+    def step(
+        self,
+        name: str,
+        function: Callable[[], Any],
+        *,
+        returns: object = None,
+        max_attempts: int | None = None,
+    ) -> Any:
         """Runs a workflow step and saves its result, so that later runs of the job skip it.
 
-        If the worker crashes before the result is saved, the step runs again. Use the job ID and
-        step name as an idempotency key for external services. In a transactional handler, steps
-        commit or roll back with the transaction.
+        If the worker crashes before the result is saved, the step runs again. Give external
+        services `idempotency_key` and the step name as their key, or set `max_attempts`. In a
+        transactional handler, steps commit or roll back with the transaction.
 
         Steps can run in parallel, in tasks or threads. Running steps finish before the job fails or
         suspends. No step starts once the job is suspended or aborted.
@@ -300,6 +337,9 @@ class Job:
             function: Does the work. It takes no arguments.
             returns: The type of the result, such as `Decimal` or `list[Order]`. Defaults to the
                 function's return annotation, which a lambda lacks.
+            max_attempts: How often the step may start, counting starts that a crash or shutdown has
+                interrupted, but not those that snoozed. The job's own limit still applies. Using it
+                in a transactional handler, or around a wait or child job, marks the job dead.
 
         Returns:
             The result after a round trip through JSON, even on the first run, with its declared
@@ -317,12 +357,14 @@ class Job:
         check_function(
             "the second argument of step()", function, "a function, such as lambda: work()"
         )
+        if max_attempts is not None:
+            step_attempts.check_max_attempts(max_attempts)
         names, codec = self._used_names, codec_for(function, returns)
         full_name = names.qualify_name(name)
         return self._finish(
             self._run.step,
             full_name,
-            lambda: self._run_step(names, full_name, name, function, codec),
+            lambda: self._run_step(names, full_name, name, function, codec, max_attempts),
         )
 
     async def _run_step(
@@ -332,6 +374,7 @@ class Job:
         local_name: str,
         function: Callable[[], Any],
         codec: ResultCodec,
+        max_attempts: int | None,
     ) -> Any:
         run = self._run
         names.use(name)
@@ -341,11 +384,15 @@ class Job:
             if steps := run.steps:
                 if name in steps:
                     return self._replay(name, steps[name], codec)
-                if (message := steps.get(FAILURE_PREFIX + name)) is not None:
-                    earlier = Discard(f'step "{name}" failed in an earlier run: {message}')
-                    raise self._step_failed(name, StepFailed(local_name, message), earlier, None)
+                if (saved := steps.get(FAILURE_PREFIX + name)) is not None:
+                    failed = from_saved_failure(local_name, saved)
+                    earlier = Discard(f'step "{name}" failed in an earlier run: {failed}')
+                    raise self._step_failed(name, failed, earlier, is_saved=True)
             if run.final_failures is not None:
                 await run.go_on()
+            is_last_start = False
+            if max_attempts is not None:
+                is_last_start = await self._count_start(name, local_name, max_attempts)
             try:
                 value = function()
                 if run.is_async:
@@ -356,13 +403,29 @@ class Job:
                     raise TypeError(f'step "{name}" is async, so its handler must be an async def')
                 raise_if_outcome(value)
             except BaseException as error:
-                self._raise_if_final(name, local_name, error)
+                if max_attempts is not None and isinstance(unwrap_exception_group(error), Snooze):
+                    await step_attempts.give_back_start(run, name, max_attempts)
+                self._raise_if_final(name, local_name, error, is_last_start)
                 raise
             run.check_result()
             return await run.store_step(name, value, codec)
         except BaseException:
             names.release(name)
             raise
+
+    async def _count_start(self, name: str, local_name: str, max_attempts: int) -> bool:
+        """Returns whether this is the step's last start. Raises StepFailed if it has none left."""
+        try:
+            status = await step_attempts.count_start(self._run, name, max_attempts)
+        except asyncio.CancelledError as error:
+            self._raise_if_final(name, local_name, error, is_last_start=False)
+            raise
+        if status == "none":
+            text = f'step "{local_name}" was interrupted, and has no attempts left'
+            failed = StepFailed(local_name, text, interrupted=True)
+            original = Discard(f"{text}. Check whether it took effect before you retry")
+            raise self._step_failed(name, failed, original, is_last_start=True)
+        return status == "last"
 
     def _replay(self, name: str, stored: Any, codec: ResultCodec) -> Any:
         try:
@@ -373,7 +436,9 @@ class Job:
             self._run.log(logging.WARNING, message, name, error)
             return as_stored(stored)
 
-    def _raise_if_final(self, name: str, local_name: str, raised: BaseException) -> None:
+    def _raise_if_final(
+        self, name: str, local_name: str, raised: BaseException, is_last_start: bool
+    ) -> None:
         run = self._run
         run.check_rethrow(raised)
         error = run.step_failure(raised)
@@ -382,18 +447,29 @@ class Job:
         # If a sibling's final failure has cancelled the step, as it does in a TaskGroup, retrying
         # is pointless, since that would happen again.
         has_failure = run.final_failures is not None and run.final_failures.has_recent
-        if (has_failure and isinstance(raised, asyncio.CancelledError)) or not would_retry(
-            run, error
-        ):
-            message = failure_message(error)
-            raise self._step_failed(name, StepFailed(local_name, message), error, message)
+        is_cancelled = isinstance(raised, asyncio.CancelledError)
+        if is_last_start or (has_failure and is_cancelled) or not would_retry(run, error):
+            interrupted = (
+                error.interrupted
+                if isinstance(error, StepFailed)
+                else is_last_start and is_cancelled
+            )
+            failed = StepFailed(local_name, failure_message(error), interrupted)
+            raise self._step_failed(name, failed, error, is_last_start=is_last_start)
 
     def _step_failed(
-        self, name: str, error: StepFailed, original: BaseException, unsaved: str | None
+        self,
+        name: str,
+        error: StepFailed,
+        original: BaseException,
+        is_saved: bool = False,
+        is_last_start: bool = False,
     ) -> Exception:
         if (nested := failure_of(original)) is not None:
             original = nested.original or original
-        failure = FinalFailure(original, unsaved, self._run.scopes.may_repeat_step, is_final=True)
+        unsaved = None if is_saved else to_saved_failure(error)
+        may_repeat = self._run.scopes.may_repeat_step and not is_last_start
+        failure = FinalFailure(original, unsaved, may_repeat, is_final=True)
         return self._run.add_failure(name, error, failure)
 
     @property
@@ -443,6 +519,26 @@ class Job:
         names = None if any_of is None else list(any_of)
         arguments = self._run, self._used_names, name, timeout, run_at, names
         return self._wait("suspend", waits.for_signal, *arguments)
+
+    def continue_as_new(self, payload: object, *, delay: Interval | None = None) -> Any:
+        """Ends this round of the job, and starts the handler again with a new payload.
+
+        The next round has no steps, waits or checkpoint, so use this in a workflow that would
+        otherwise reach the limit of 1,000 steps or signals. The job keeps its ID, unique key,
+        unread signals and log, and gets all of its attempts back. Unfinished child jobs keep
+        running. A job that has been cancelled finishes instead.
+
+        Like `suspend`, it raises `Suspended` to exit the handler. Await this call in an
+        `async def`, or the job is marked dead.
+
+        Args:
+            payload: The next round's input. As in `enqueue`, it must match the job's payload type,
+                and passes through the job's enqueue middleware.
+            delay: How long to wait before the next round. Defaults to no delay.
+        """
+        self._run.is_continuing = True
+        text = None if delay is None else _text.interval(delay)
+        return self._wait("continue_as_new", waits.continue_as_new, self._run, payload, text)
 
     def run(
         self,
@@ -554,7 +650,7 @@ class Job:
     def _wait(self, method: str, wait: Callable[..., Awaitable[Any]], *args: Any) -> Any:
         if self._run.definition.bulk is not None:
             raise RuntimeError(
-                f"a bulk handler cannot wait for signals or child jobs: call job.{method}() from a"
-                " regular handler"
+                "a bulk handler cannot wait for signals or child jobs, or continue as new: call"
+                f" job.{method}() from a regular handler"
             )
         return self._finish(wait, *args)

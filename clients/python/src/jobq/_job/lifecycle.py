@@ -70,6 +70,7 @@ class Lifecycle(abc.ABC):
         "attempt_limit",
         "attempts_used",
         "failures",
+        "is_continuing",
         "may_suspend",
         "outcome",
         "scopes",
@@ -86,6 +87,7 @@ class Lifecycle(abc.ABC):
         self.scopes = StepScopes()
         self.failures = Failures()
         self.may_suspend = False  # the server may have suspended the job, but has not responded
+        self.is_continuing = False  # the handler has called continue_as_new()
         self.stuck_after = math.inf  # seconds until we log the steps that the run is waiting for
         self._refusals = 0  # see guard()
         self._is_looping = False
@@ -128,6 +130,8 @@ class Lifecycle(abc.ABC):
             value = handler(*args)
             if self.failures.calls or self.abort_reason or self.scopes.handler_interrupted:
                 self._check_handler_result()
+            if self.is_continuing:
+                self._refuse_to_complete()
         except BaseException as error:
             run_sync(self._fail(error, is_async=False))
             raise
@@ -145,6 +149,8 @@ class Lifecycle(abc.ABC):
                     self._withdraw_interrupt()
             if self.failures.calls or self.abort_reason or self.scopes.handler_interrupted:
                 self._check_handler_result()
+            if self.is_continuing:
+                self._refuse_to_complete()
         except GeneratorExit:  # the event loop is gone, so we cannot wait
             raise
         except BaseException as error:
@@ -164,6 +170,14 @@ class Lifecycle(abc.ABC):
         if self.failures.calls:
             self._refuse()
         self.check_result()
+
+    def _refuse_to_complete(self) -> NoReturn:
+        """A forgotten await must not complete a job that was meant to run forever."""
+        self.raise_if_stopped()
+        self.fail_fatally(
+            "the handler called continue_as_new(), but then returned. Did you forget an await, or"
+            " catch its error?"
+        )
 
     def check_result(self) -> None:
         """Raises if the current step or handler may have returned an incomplete result."""

@@ -15,7 +15,7 @@ import logging
 import threading
 import time
 import types
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from .. import _text
@@ -34,7 +34,7 @@ from .._db.value_check import to_jsonb
 from .._literals import RunOutcome
 from .._log import log
 from .._text import UnreadableJson
-from ..errors import ChildFailed, Discard, RetryIn, ServerError, StepFailed, sqlstate
+from ..errors import ChildFailed, Discard, RetryIn, ServerError, StepFailed, Suspended, sqlstate
 from .actions import CHECKPOINT_STEP, Action
 from .final_failures import FinalFailure, FinalFailures
 from .lifecycle import Lifecycle
@@ -107,6 +107,11 @@ class BaseDefinition(abc.ABC, Generic[P]):
     ) -> contextlib.AbstractContextManager[str]: ...
 
     @abc.abstractmethod
+    def serialize_round(
+        self, run: JobRun, payload: P, in_middleware: bool = True
+    ) -> contextlib.AbstractContextManager[tuple[str, str | None]]: ...
+
+    @abc.abstractmethod
     def result_codec(self, returns: object = None) -> ResultCodec: ...
 
     @abc.abstractmethod
@@ -151,6 +156,18 @@ class InMemoryWriter:
         self.signals = list(signals.items() if isinstance(signals, Mapping) else signals)
         self._unread_signals = self.signals.copy()
         self.db = db
+        self.round = 1
+        self.payload = "null"  # the current round's, as JSON
+
+    @contextlib.contextmanager
+    def until_next_round(self) -> Iterator[None]:
+        """Suppresses the error that exits a handler which has continued as new."""
+        current = self.round
+        try:
+            yield
+        except (Suspended, Exception, BaseExceptionGroup):
+            if self.round == current:
+                raise
 
     def take_signal(self, names: list[str]) -> dict[str, Any] | None:
         """Consumes the first matching signal, and returns it as the server would."""
@@ -222,7 +239,9 @@ class JobRun(Lifecycle):
         "rests_slot",
         "retry_plans",
         "returned_awaitable",
+        "round",
         "started_at",
+        "step_starts",
         "steps",
         "task",
         "task_error",
@@ -230,6 +249,7 @@ class JobRun(Lifecycle):
         "token",
         "tx_deadline",
         "tx_error",
+        "unreached_wait",
         "updates",
         "waiting_since",
         "worker_task",
@@ -261,6 +281,7 @@ class JobRun(Lifecycle):
         self.queue = queue
         self._payload = payload
         self.payload_text: str | None = None  # set if `payload` may have lost digits
+        self.round = 1
         self.attempt = attempt
         self.max_attempts = max_attempts
         self.priority = priority
@@ -272,10 +293,13 @@ class JobRun(Lifecycle):
         self.returned_awaitable = False  # a sync handler returned an awaitable
         self.token = token
         self.steps: dict[str, Any] | None = None
+        self.step_starts: dict[str, int] = {}  # this run's starts of each step with max_attempts
         self._checkpoint_lock = threading.Lock()
         self._checkpoints_sent = 0
         self._cached_checkpoint_number = 0  # which save `steps` holds, counting from 1
         self.finished_waits: dict[str, Any] | None = None  # fetched when first needed
+        # The wait that woke the job, as the claim describes it, until the handler reaches it.
+        self.unreached_wait: str | None = None
         self.final_failures: FinalFailures | None = None  # created lazily
         self.retry_plans: tuple[tuple[BaseException, int, Fail], ...] = ()  # see plan_retry()
         # The handler's exception, which a framework adapter saves for its on_finished hook.

@@ -16,13 +16,23 @@ from typing import Any
 class Scope:
     """Whose code is running: a step's, or without a step, middleware's. Handlers have no scope."""
 
-    __slots__ = ("interrupted", "may_repeat", "owner", "parent", "step", "task", "thread")
+    __slots__ = (
+        "has_own_attempts",
+        "interrupted",
+        "may_repeat",
+        "owner",
+        "parent",
+        "step",
+        "task",
+        "thread",
+    )
 
     def __init__(self, owner: StepScopes, step: str | None, parent: Scope | None) -> None:
         self.owner = owner
         self.step = step
         self.parent = parent
         self.interrupted = False  # see interrupt_caller(); also set once the step has finished
+        self.has_own_attempts = False  # the step has max_attempts
         self.may_repeat = True  # see may_repeat_step
         self.task: asyncio.Task[Any] | None = None
         self.thread = threading.get_ident()

@@ -1,4 +1,4 @@
-"""Implements waiting for signals and child jobs. See lifecycle.py for how sync handlers use it."""
+"""Implements the calls that can suspend a job. See lifecycle.py for how sync handlers use them."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ from typing import Any, TypeVar
 
 from .. import _text
 from .._db import drivers
+from .._db.connection import Rows
 from .._db.json import as_stored
 from .._db.queue_settings import ensure_queue
 from .._db.values import Time
 from .._text import Interval
-from ..errors import Child, ChildFailed
+from ..errors import Child, ChildFailed, sqlstate
 from .actions import Action
 from .decimals import parse_exactly
 from .dropped_result import WithoutResult, guard_result
 from .error_text import join_truncated
-from .final_failures import FAILURE_PREFIX, FinalFailure
+from .final_failures import FAILURE_PREFIX, FinalFailure, set_failure
 from .result_codec import RETURNS_HEADER
 from .run import BaseDefinition, InMemoryWriter, JobRun
+from .step_attempts import check_outside_limited_step
 from .step_names import UsedNames
 
 T = TypeVar("T")
@@ -33,6 +35,8 @@ CHILDREN_PREFIX = "jobq.children:"
 # The errors of one call's children share this space, so that they can be saved.
 MAX_ERRORS_BYTES = 65536
 MIN_ERROR_BYTES = 100
+
+_DUPLICATE_OBJECT = "42710"
 
 
 class _DroppedChild(WithoutResult, Child):
@@ -45,6 +49,7 @@ async def _wait(
     """Like `Lifecycle.wait`, but also goes on from the failures that the handler has received."""
 
     async def find_and_save() -> T | None:
+        check_outside_limited_step(run)
         if (earlier := await find()) is not None:
             await run.save_failures()
         return earlier
@@ -88,6 +93,8 @@ async def for_signal(
     # Both functions return a dict whose payload is the signal, or None after a timeout.
     async def find() -> Any:
         used_names.check_wait(full_name, names)
+        if run.unreached_wait == f'wait "{wait}"':
+            run.unreached_wait = None
         if run.has_finished_waits:
             return as_stored((await _load_finished_waits(run))["waits"].get(wait))
         return None
@@ -107,6 +114,21 @@ async def for_signal(
     if received["payload"] is None:
         received["payload"] = True
     return received["payload"] if any_of is None else received
+
+
+async def continue_as_new(run: JobRun, payload: Any, delay: str | None) -> None:
+    async def find() -> None: ...
+
+    async def send() -> None:
+        if isinstance(run.writer, InMemoryWriter):
+            with run.definition.serialize_round(run, payload, in_middleware=False) as (text, _):
+                run.writer.payload, run.writer.round = text, run.round + 1
+            _raise_if_suspended(run, "suspended")
+        with run.definition.serialize_round(run, payload) as (text, headers):
+            ((_, status, _),) = await run.request(Action.CONTINUE_AS_NEW, text, delay, headers)
+        _raise_if_suspended(run, status)
+
+    await _wait(run, find, send)
 
 
 class ChildCall:
@@ -133,10 +155,12 @@ class ChildCall:
         self._options = options
         self._is_spawned = self._step in run.saved_steps
         self._performed: list[Child] | None = None  # the children that `perform` has run
+        self._discarded_id: str | None = None  # a child that no retry of the parent would change
         self._outcome: list[Child] | ChildFailed | None = None
 
     async def start(self) -> None:
         """Enqueues the children, unless an earlier run has."""
+        check_outside_limited_step(self._run)
         if self._is_spawned:
             return
         await self._run.go_on()
@@ -171,6 +195,12 @@ class ChildCall:
         by_id = {int(f["id"]): Child(int(f["id"]), f["state"], None, f["error"]) for f in failed}
         error = ChildFailed(self._child.name, [by_id.get(child.id, child) for child in children])
         failure = FinalFailure(None, None if saved else failed, False, is_final=bool(saved))
+        if self._discarded_id is not None:
+            failure.is_final = True
+            failure.hint = (
+                f"This job is not retried, because child job {self._discarded_id} was discarded."
+                " Fix the cause, and retry that job before this one."
+            )
         run.add_failure(self._step, error, failure)
         return error
 
@@ -199,7 +229,18 @@ class ChildCall:
             finished.setdefault(child["id"], {"state": "dead", "result": None, "error": None})
         if not all(str(job_id) in finished for job_id in ids):
             return None
-        return [Child(int(job_id), **finished[str(job_id)]) for job_id in ids]
+        children = [Child(int(job_id), **finished[str(job_id)]) for job_id in ids]
+        return await self._on_finished(children, is_saved=bool(failed))
+
+    async def _on_finished(self, children: list[Child], is_saved: bool = False) -> list[Child]:
+        """Looks for a discarded child, unless the failure is saved and therefore final anyway."""
+        run = self._run
+        if any(run.unreached_wait == f"job {child.id}" for child in children):
+            run.unreached_wait = None
+        if not is_saved and (dead := [child.id for child in children if child.state == "dead"]):
+            ids = _text.array_literal(dead)
+            ((_, _, self._discarded_id),) = await run.request(Action.DISCARDED_CHILD, ids)
+        return children
 
     async def _run_children(self) -> list[Child]:
         """Enqueues the child jobs, unless that has been done, and waits for them."""
@@ -209,7 +250,7 @@ class ChildCall:
             return []
         status, text = await self._spawn(Action.AWAIT)
         _raise_if_suspended(self._run, status)
-        return [Child(*row) for row in parse_exactly(text or "[]")]
+        return await self._on_finished([Child(*row) for row in parse_exactly(text or "[]")])
 
     async def _spawn(self, action: Action) -> tuple[str | None, ...]:
         """Sends an operation that enqueues the children, and creates their queue if necessary."""
@@ -220,18 +261,31 @@ class ChildCall:
             if self._is_spawned
             else child.serialize_children(self._payloads, self._options)
         ) as jobs:
-            rows = await run.request(action, self._step, jobs, queue)
+            rows = await self._send(action, jobs, queue)
             if rows[0][1] is None:
                 statement = next(ensure_queue(queue, **child.queue_options))
                 assert isinstance(statement, tuple)
                 sql = drivers.format_placeholders(statement[0], "$#")
                 await run.request(Action.QUERY, sql, *statement[1])
-                rows = await run.request(action, self._step, jobs, queue)
+                rows = await self._send(action, jobs, queue)
             if run.abort_if_cancelled(rows):
                 run.raise_aborted()
         self._is_spawned = True
         run.on_saved(self._step)
         return rows[0][1:]
+
+    async def _send(self, action: Action, jobs: str, queue: str) -> Rows:
+        """Raises an error that marks the job dead if a child's unique key is taken."""
+        try:
+            return await self._run.request(action, self._step, jobs, queue)
+        except Exception as error:
+            if sqlstate(error) == _DUPLICATE_OBJECT:
+                hint = (
+                    "This job is not retried. Change the key, or let the job that has it finish,"
+                    " and then retry this one."
+                )
+                set_failure(error, FinalFailure(None, None, False, is_final=True, hint=hint))
+            raise
 
     def _perform(self, server: InMemoryWriter) -> list[Child]:
         child, payloads = self._child, self._payloads

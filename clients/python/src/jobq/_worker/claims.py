@@ -475,6 +475,7 @@ class Claimer(threading.Thread):
         for (
             job_id, token, name, payload, attempt, max_attempts, lease, deadline,
             queue, group_key, headers, steps, priority, enqueued_at, attempts_used, flags,
+            job_round, last_wait,
         ) in claimed:  # fmt: skip
             run = JobRun(
                 int(job_id),
@@ -493,6 +494,7 @@ class Claimer(threading.Thread):
             if run.lease_duration < shortest_lease:
                 shortest_lease = run.lease_duration
             run.flags, run.stuck_after = flags, self._stuck_after
+            run.round, run.unreached_wait = job_round, last_wait
             run.writer, run.on_tx_state = self._results, on_tx_state
             run.queue_pattern = (
                 queue

@@ -30,9 +30,11 @@ _Statement = tuple[str, list[str | None]]
 
 _HANDLER_ACTIONS = (
     Action.STEP,
+    Action.START_STEP,
     Action.CHECKPOINT,
     Action.SPAWN,
     Action.FINISHED_WAITS,
+    Action.DISCARDED_CHILD,
     *WAIT_ACTIONS,
 )
 _JOB_PARAMS = "$1::bigint, $2::bigint"
@@ -180,6 +182,7 @@ class _InlineRunner:
             (
                 job_id, token, name, payload, attempt, max_attempts, _, _,
                 queue, group_key, headers, steps, priority, enqueued_at, attempts_used, flags,
+                job_round, last_wait,
             ) = row  # fmt: skip
             run = JobRun(
                 int(job_id),
@@ -195,6 +198,7 @@ class _InlineRunner:
             )
             run.set_headers_and_steps(headers, steps)
             run.group_key, run.flags, run.writer = group_key, flags, self
+            run.round, run.unreached_wait = job_round, last_wait
             definition = self._handlers.for_job(run)
             if definition is None:
                 unhandled.append(run)

@@ -44,7 +44,7 @@ PROGRESS_LOCK_TIMEOUT = 100  # milliseconds; the handler's transaction may hold 
 UNHANDLED_SPACING = 0.001  # seconds between retries of unhandled jobs, to avoid a busy loop
 
 _ACTION_BY_OUTCOME: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
-_STEP_ACTIONS = (Action.STEP, Action.CHECKPOINT, Action.SPAWN)
+_STEP_ACTIONS = (Action.STEP, Action.START_STEP, Action.CHECKPOINT, Action.SPAWN)
 # These actions don't have to wait behind their lease's postponed operations.
 _UNORDERED_ACTIONS = (Action.PROGRESS, Action.COOL_DOWN, Action.RESULT_FITS, Action.QUERY)
 

@@ -72,6 +72,7 @@ class JobTransaction:
         run, steps = self._run, self._run.steps
         run.call_in_tx, run.steps = self.call, dict(steps or {})
         run.finished_waits = run.final_failures = None  # these may have been rolled back
+        run.is_continuing = False
         run.set_finishing_in_tx(False)
         self._db, self._handler_running = db, True
         try:

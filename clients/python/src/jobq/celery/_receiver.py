@@ -452,6 +452,8 @@ class Receiver:
                 group_key,
                 *rest,
                 flags,
+                _,
+                _,
             ) = row
             delivery = Delivery(int(job_id), token, name, queue, payload, attempt, max_attempts)
             delivery.group_key, delivery.lease_duration, delivery.claimed = (
