@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync/atomic"
 
@@ -40,14 +41,15 @@ type Child struct {
 //
 // Once the handler goes on to another step, wait or checkpoint, the failure is saved, and every
 // replay gets the same ChildFailed, even if the child has been retried. If the handler returns a
-// saved failure, the job is marked dead.
+// saved failure, or if a child was discarded, the job is marked dead.
 type ChildFailed struct {
 	// The child jobs' name.
 	Name string
 	// Every child's outcome in payload order, including the results of those that completed.
 	Children []Child
 
-	isSaved atomic.Bool // a retry would not change it
+	isSaved     atomic.Bool // a retry would not change it
+	discardedID string      // the ID of a child that was discarded, or ""
 }
 
 // Error describes the first child that did not complete.
@@ -66,6 +68,27 @@ func (e *ChildFailed) Error() string {
 		text += fmt.Sprintf(" (and %d more)", len(failed)-1)
 	}
 	return text
+}
+
+// keyTakenError wraps the server's error for a child job whose unique key is taken.
+type keyTakenError struct{ error }
+
+func (e *keyTakenError) Unwrap() error { return e.error }
+
+// notRetriedHint says what to do about a parent that dies of this error because only a person can
+// fix its child jobs. It returns "" for any other error.
+func notRetriedHint(err error) string {
+	for _, leaf := range leafErrors(err) {
+		if is[*keyTakenError](leaf) {
+			return "This job is not retried. Change the key, or let the job that has it finish, " +
+				"and then retry this one."
+		}
+		if failed, ok := leaf.(*ChildFailed); ok && failed.discardedID != "" && !failed.isSaved.Load() {
+			return "This job is not retried, because child job " + failed.discardedID +
+				" was discarded. Fix the cause, and retry that job before this one."
+		}
+	}
+	return ""
 }
 
 // Run runs one child job and waits for its result. See [RunMany] for details.
@@ -154,6 +177,9 @@ func Start[R, T any](ctx context.Context, job *Job, step string, child Definitio
 	options ...ChildOption) (*ChildHandle[R], error) {
 	handle := &ChildHandle[R]{job: job, name: child.name, queue: child.queue}
 	err := job.namedStep(ctx, step, func(ctx context.Context, name string) error {
+		if err := job.checkOutsideLimitedStep(ctx); err != nil {
+			return err
+		}
 		handle.step = childrenPrefix + name
 		if _, spawned := job.store.findStep(handle.step); spawned {
 			return nil
@@ -204,6 +230,7 @@ func (h *ChildHandle[R]) Result(ctx context.Context) (result R, err error) {
 func (j *Job) childOutcomes(ctx context.Context, step, childName string, onBegin func() error,
 	wait func() ([]Child, error)) (children []Child, err error) {
 	var saved []failedChild
+	var discardedID string
 	find := func() (_ bool, err error) {
 		if err = onBegin(); err != nil {
 			return false, err
@@ -211,11 +238,15 @@ func (j *Job) childOutcomes(ctx context.Context, step, childName string, onBegin
 		if stored, ok := j.store.findStep(failurePrefix + step); ok {
 			_ = json.Unmarshal(stored, &saved)
 		}
-		children, err = j.store.findChildren(step, saved)
+		if children, err = j.store.findChildren(step, saved); err == nil {
+			discardedID, err = j.onChildrenFinished(children, saved != nil)
+		}
 		return children != nil, err
 	}
 	send := func() (err error) {
-		children, err = wait()
+		if children, err = wait(); err == nil {
+			discardedID, err = j.onChildrenFinished(children, saved != nil)
+		}
 		return err
 	}
 	if err := j.checkedWait(ctx, find, send); err != nil {
@@ -232,9 +263,26 @@ func (j *Job) childOutcomes(ctx context.Context, step, childName string, onBegin
 		failure.unsaved = failed
 	}
 	childFailed := &ChildFailed{Name: childName, Children: withFailures(children, failed)}
+	childFailed.discardedID = discardedID
 	childFailed.isSaved.Store(saved != nil)
 	failure.err = childFailed
 	return childFailed.Children, j.usedNames().failures.add(failure)
+}
+
+// onChildrenFinished returns the ID of a discarded child, unless the call's failure is saved and
+// therefore final anyway.
+func (j *Job) onChildrenFinished(children []Child, isSaved bool) (discardedID string, err error) {
+	var dead []int64
+	for _, child := range children {
+		j.onReached("job " + strconv.FormatInt(child.ID, 10))
+		if child.State == MemberDead {
+			dead = append(dead, child.ID)
+		}
+	}
+	if dead == nil || isSaved {
+		return "", nil
+	}
+	return j.store.findDiscarded(dead)
 }
 
 // failedChild is the form in which a child that did not complete is saved.

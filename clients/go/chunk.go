@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	errWaitInChunk = errors.New("a bulk handler cannot wait for signals or child jobs: use a " +
-		"regular handler")
+	errWaitInChunk = errors.New("a bulk handler cannot wait for signals or child jobs, or " +
+		"continue as new: use a regular handler")
 	// The %.0w verb wraps ErrLost but omits its message, which would be misleading here.
 	errPredecessorFailed = fmt.Errorf("an earlier job in the same group failed%.0w", ErrLost)
 )
@@ -34,7 +34,7 @@ var (
 //   - A job's timeout includes the time spent filling the chunk. The context is only cancelled once
 //     all jobs are aborted, and has the latest of their deadlines.
 //   - Middleware runs around each job.
-//   - Transactions and suspending are not supported.
+//   - Transactions, suspending and [Job.ContinueAsNew] are not supported.
 func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.Duration,
 	fn func(ctx context.Context, payloads []T, jobs []*Job) ([]any, error)) {
 	panicIfNil(definition.name, "handler", fn)

@@ -90,7 +90,7 @@ func (c *claimer) parseClaim(r *claimRequest, response []byte) []*jobRun {
 	return jobs
 }
 
-// The flags in a claimed job's last field.
+// The flags in a claimed job.
 const (
 	flagCrashUsesAttempt = 1 << iota
 	flagChild
@@ -117,6 +117,11 @@ func (j *jobRun) parse(line []byte, previous *jobRun) (hasTimeout bool) {
 	j.attemptLimit = int32(j.MaxAttempts-j.Attempt) + attemptsUsed
 	j.crashUsesAttempt, j.isChild = flags&flagCrashUsesAttempt != 0, flags&flagChild != 0
 	j.hasFinishedWaits, j.isBatchMember = flags&flagFinishedWaits != 0, flags&flagBatchMember != 0
+	j.Round = int(v.nextInt())
+	if wait := v.nextString(""); wait != "" {
+		unreached := wait // so that only these jobs allocate
+		j.unreachedWait.Store(&unreached)
+	}
 	return remaining != nil
 }
 

@@ -24,7 +24,7 @@ const (
 )
 
 // StepFailed is returned by [Step] once a step has failed for good: it returned [Discard], it used
-// the job's last attempt, or the backoff function gave up on its error.
+// its own or the job's last attempt, or the backoff function gave up on its error.
 //
 // Check for it with [errors.As] to undo earlier steps or to fall back. Once the handler goes on to
 // another step, wait or checkpoint, the failure is saved, and every replay gets the same
@@ -37,6 +37,9 @@ type StepFailed struct {
 	Step string
 	// The message of the step's error, shortened to 2,000 bytes.
 	Message string
+	// Whether the step's last attempt was cut short, as by a crash, so that its work may or may not
+	// have been done. That can happen only to a step with MaxAttempts, or one around it.
+	Interrupted bool
 
 	original error       // what the job's error will be if this leaves the handler
 	isSaved  atomic.Bool // the handler has gone on from it
@@ -52,6 +55,33 @@ func (e *StepFailed) As(target any) bool {
 		*discard = &DiscardError{Reason: e.Message}
 	}
 	return ok
+}
+
+func isInterruptedStep(err error) bool {
+	failed, ok := err.(*StepFailed)
+	return ok && failed.Interrupted
+}
+
+// interruptedFailure is the form in which an interrupted step's failure is saved. Any other failure
+// is saved as its message.
+type interruptedFailure struct {
+	Message     string `json:"message"`
+	Interrupted bool   `json:"interrupted"`
+}
+
+func (e *StepFailed) savedForm() any {
+	if e.Interrupted {
+		return interruptedFailure{e.Message, true}
+	}
+	return e.Message
+}
+
+func fromSavedFailure(step string, stored []byte) *StepFailed {
+	var saved interruptedFailure
+	if json.Unmarshal(stored, &saved.Message) != nil {
+		_ = json.Unmarshal(stored, &saved)
+	}
+	return &StepFailed{Step: step, Message: saved.Message, Interrupted: saved.Interrupted}
 }
 
 // isFinalFailure reports whether err itself is a failure that a handler may act on.
@@ -98,7 +128,9 @@ func restoreOriginals(err error) (restored error, isFinal bool) {
 		case *StepFailed:
 			originals, isFinal = append(originals, cmp.Or(failed.original, leaf)), true
 		case *ChildFailed:
-			isFinal = isFinal || failed.isSaved.Load()
+			isFinal = isFinal || failed.isSaved.Load() || failed.discardedID != ""
+		case *keyTakenError:
+			isFinal = true
 		}
 	}
 	if originals != nil {

@@ -57,6 +57,7 @@ func register[T any](w *Worker, definition Definition[T],
 		run:        run,
 		middleware: slices.Concat(w.config.middleware, definition.aroundJob),
 		backoff:    definition.backoff,
+		definition: definition,
 	})
 }
 

@@ -15,6 +15,7 @@ type handler struct {
 	run        func(ctx context.Context, job *Job, host jobHost) ([]byte, error)
 	middleware []JobMiddleware // the worker's middleware, then the definition's
 	backoff    BackoffFunc     // nil to use the queue's backoff
+	definition roundEncoder
 }
 
 // jobHost is what bulk and transactional handlers need from whoever calls them. Each jobStore

@@ -14,7 +14,7 @@ import (
 // Job is a running job, as passed to handlers and middleware. Its methods are safe for concurrent
 // use.
 type Job struct {
-	// The job ID. It stays the same across attempts, so you can use it as an idempotency key.
+	// The job ID. To deduplicate side effects, use IdempotencyKey.
 	ID int64
 	// The fencing token for this lease, for the SQL functions jobq.fence and jobq.assert_lease.
 	Token int64
@@ -24,6 +24,8 @@ type Job struct {
 	Name string
 	// The job's group key, if any.
 	GroupKey string
+	// The job's round, which starts at 1 and increases with each ContinueAsNew.
+	Round int
 	// The attempt number, starting at 1.
 	Attempt int
 	// The maximum number of attempts, including the first, as of the start of this run. To detect
@@ -41,6 +43,8 @@ type Job struct {
 	logger Logger
 	tx     atomic.Pointer[jobTransaction] // the handler's or test's transaction, or nil
 	names  atomic.Pointer[usedNames]      // nil until the first step or wait
+
+	unreachedWait atomic.Pointer[string] // the wait that woke the job, until the handler reaches it
 
 	checkpoint   atomic.Pointer[[]byte] // latest checkpoint saved in this run, or nil
 	checkpointMu sync.Mutex             // serializes SaveCheckpoint calls

@@ -42,6 +42,7 @@ func rejectedByServer(err error) dropCause {
 // encodeResult returns a handler's result as JSON, or nil if there is none to store. It may fail as
 // dropResult does.
 func (j *Job) encodeResult(log Logger, value any) (text []byte, err error) {
+	j.warnIfWaitSkipped(log)
 	if value == nil {
 		return nil, nil
 	}

@@ -18,15 +18,22 @@ type jobStore interface {
 	// findChildren returns nil unless all of the children that were spawned in this step have
 	// finished. Those in failed count as finished even if they have been retried.
 	findChildren(step string, failed []failedChild) ([]Child, error)
+	// findDiscarded returns the ID of one of these dead children that was discarded, or "".
+	findDiscarded(ids []int64) (string, error)
 
 	// wouldRetry reports whether the job would be retried if this step error failed it now.
 	wouldRetry(ctx context.Context, err error) bool
+	// startStep records how often this run has started a step, including the start that is about
+	// to happen. It returns startOK, startLast or startNone, unless it aborts the run.
+	startStep(tx *jobTransaction, name string, starts, maxAttempts int) (status string, err error)
 	saveStep(tx *jobTransaction, name string, value []byte) error
 	saveCheckpoint(tx *jobTransaction, value []byte) (isCancelled bool, err error)
 
 	checkCanWait() error
 	onConcurrentWaits()
 	suspend(wait string, names []string, timeout time.Duration) (waitResult, error)
+	// continueAsNew returns ErrSuspended on success. delay is a SQL interval, or "".
+	continueAsNew(ctx context.Context, payload any, delay string) error
 
 	startChildren(ctx context.Context, tx *jobTransaction, step string, jobs childJobs) error
 	// awaitChildren returns the outcomes of children that have been started, or ErrSuspended if
@@ -48,6 +55,7 @@ type waitResult struct {
 // The statuses of a wait that has no result.
 const (
 	statusCancelled = "cancelled"
+	statusContinued = "continued"
 	statusSuspended = "suspended"
 	statusTimeout   = "timeout"
 )

@@ -42,6 +42,8 @@ type JobInfo struct {
 	ResultDropped error `json:"result_dropped,omitempty"`
 	// The job's priority. Lower numbers start first.
 	Priority int
+	// The job's round, which starts at 1 and increases with each Job.ContinueAsNew.
+	Round int
 	// The number of attempts so far, including a running one.
 	Attempt int
 	// The maximum number of attempts, including the first.

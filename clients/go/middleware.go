@@ -47,7 +47,7 @@ func (d Definition[T]) WithAroundJob(middleware ...JobMiddleware) Definition[T] 
 }
 
 // WithAroundEnqueue returns a copy of the definition with added middleware around every enqueue,
-// including batches, schedules and child jobs. The first is the outermost.
+// including batches, schedules, child jobs and [Job.ContinueAsNew]. The first is the outermost.
 func (d Definition[T]) WithAroundEnqueue(middleware ...EnqueueMiddleware) Definition[T] {
 	d.aroundEnqueue = slices.Concat(d.aroundEnqueue, middleware)
 	return d

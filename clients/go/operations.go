@@ -25,13 +25,16 @@ type action int
 const (
 	actionUpdate action = iota // log lines and cost
 	actionProgress
+	actionStartStep
 	actionStep
 	actionCheckpoint
 	actionSpawn
 	actionFinishedWaits
+	actionDiscardedChild
 	actionComplete
 	actionSuspend
 	actionAwait
+	actionContinue
 	actionCreateQueue // creates a missing queue for child jobs
 	actionFail
 	actionCoolDown
@@ -48,18 +51,24 @@ func (a action) isOutcome() bool {
 		a == actionRelease || a == actionReleaseUnhandled
 }
 
+// isWait reports whether the action may release the lease while the handler is running.
+func (a action) isWait() bool {
+	return a == actionSuspend || a == actionAwait || a == actionContinue
+}
+
 // operation is a pending database write for one job.
 type operation struct {
 	job    *jobRun
 	action action
-	// Depending on the action, text is an error, reason, step or wait name, cost or group key.
+	// Depending on the action, text is an error, reason, step or wait name, cost, group key, list
+	// of IDs or JSON headers.
 	text        string
 	value       []byte // JSON argument, or nil if there is none
 	delay       string // SQL interval, or "" if there is none
 	queue       string // target queue for child jobs or a cool-down
 	lines       [][]byte
 	extraWeight int                    // extra weight when counted toward maxUnsentOperations
-	seq         int                    // number of the last log line, for deduplication
+	seq         int                    // number of the last log line or of a step's start
 	final       bool                   // for actionFail: the job must not be retried
 	handedOver  bool                   // the transaction writes it too; protected by mu
 	reply       chan operationResponse // nil unless a handler is waiting for the response
@@ -174,6 +183,9 @@ var actionStatements = [...]struct {
 			WITH ORDINALITY r(j, status, n)
 		WHERE status <> 'ok'`,
 		[]columnEncoder{delayColumn}},
+	actionStartStep: {`SELECT n, jobq._start_step(j, t, name, starts::int, max_attempts::int), NULL
+		FROM ` + unnestSQL("name", "starts", "max_attempts"),
+		[]columnEncoder{textColumn, seqColumn, valueColumn}},
 	actionStep: {`SELECT n, jobq._step(j, t, name, v::jsonb, false), NULL
 		FROM ` + unnestSQL("name", "v"),
 		[]columnEncoder{textColumn, valueColumn}},
@@ -185,12 +197,18 @@ var actionStatements = [...]struct {
 		[]columnEncoder{textColumn, valueColumn, queueColumn}},
 	actionFinishedWaits: {`SELECT n, NULL, jobq._finished_waits(j, t)
 		FROM unnest($1::bigint[], $2::bigint[]) WITH ORDINALITY x(j, t, n)`, nil},
+	actionDiscardedChild: {`SELECT n, jobq._discarded_child(j, t, ids::bigint[]), NULL
+		FROM ` + unnestSQL("ids"),
+		[]columnEncoder{textColumn}},
 	actionSuspend: {`SELECT n, status, payload::text
 		FROM ` + unnestSQL("name", "d", "names") + `, ` + suspendSQL,
 		[]columnEncoder{textColumn, delayColumn, valueColumn}},
 	actionAwait: {`SELECT n, status, children
 		FROM ` + unnestSQL("step", "jobs", "q") + `, ` + awaitChildrenSQL,
 		[]columnEncoder{textColumn, valueColumn, queueColumn}},
+	actionContinue: {`SELECT n, ` + continueSQL + `, NULL
+		FROM ` + unnestSQL("v", "d", "headers"),
+		[]columnEncoder{valueColumn, delayColumn, textColumn}},
 	actionCreateQueue: {`SELECT n, jobq.create_queue(q, on_conflict => 'keep')::text, NULL
 		FROM ` + unnestSQL("q"),
 		[]columnEncoder{queueColumn}},

@@ -40,6 +40,18 @@ type SignalOption interface {
 	signalOption()
 }
 
+// StepOption configures [Step]. The only one is [MaxAttempts].
+type StepOption interface {
+	callOption
+	stepOption()
+}
+
+// ContinueOption configures [Job.ContinueAsNew]. The only one is [Delay].
+type ContinueOption interface {
+	callOption
+	continueOption()
+}
+
 // QueueOption configures [CreateQueue]. See also [JobOrQueueOption] and [GroupLease].
 type QueueOption interface {
 	callOption
@@ -68,6 +80,18 @@ type JobOption interface {
 type JobOrQueueOption interface {
 	JobOption
 	QueueOption
+}
+
+// MaxAttemptsOption is a [JobOrQueueOption] that also works in [Step].
+type MaxAttemptsOption interface {
+	JobOrQueueOption
+	StepOption
+}
+
+// DelayOption works for enqueued jobs, child jobs and [Job.ContinueAsNew].
+type DelayOption interface {
+	ChildOption
+	ContinueOption
 }
 
 // GroupLeaseOption works for enqueued jobs, child jobs and queues.
@@ -102,6 +126,8 @@ func (optionFunc) enqueueManyOption() {}
 func (optionFunc) childOption()       {}
 func (optionFunc) scheduleOption()    {}
 func (optionFunc) signalOption()      {}
+func (optionFunc) stepOption()        {}
+func (optionFunc) continueOption()    {}
 func (optionFunc) queueOption()       {}
 func (optionFunc) purgeOption()       {}
 func (optionFunc) retryDeadOption()   {}

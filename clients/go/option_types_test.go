@@ -60,6 +60,9 @@ func TestOptionsCompileOnlyWhereSupported(t *testing.T) {
 		`RetryDeadJobs(nil, nil, "", %s)`:  "ErrorKind JobIDs KeepSteps Limit",
 		`NewWorker("", nil, %s)`:           worker,
 
+		`Step[int](nil, nil, "", nil, %s)`:   "MaxAttempts",
+		`new(Job).ContinueAsNew(nil, 0, %s)`: "Delay",
+
 		`Perform(nil, nil, Definition[int]{}, 0, %s)`: "InitialCheckpoint LastCheckpoint",
 	} {
 		for name, optionType := range optionTypes {

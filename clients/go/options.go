@@ -8,7 +8,7 @@ import (
 
 // Delay sets how long to wait before the job can start. The default is no delay. It overrides an
 // earlier [RunAt].
-func Delay(d time.Duration) ChildOption {
+func Delay(d time.Duration) DelayOption {
 	return setStartTime("delay", "interval", formatInterval(d))
 }
 
@@ -61,8 +61,9 @@ func OnConflict(policy ConflictPolicy) JobOrQueueOption {
 }
 
 // MaxAttempts sets the maximum number of attempts, including the first. Completing a workflow step
-// resets the count. A job defaults to its queue's setting, which is 25 unless changed.
-func MaxAttempts(n int) JobOrQueueOption { return setArg("max_attempts", "int", fmt.Sprint(n)) }
+// resets the count. A job defaults to its queue's setting, which is 25 unless changed. A
+// [Step] has no limit of its own by default.
+func MaxAttempts(n int) MaxAttemptsOption { return setArg("max_attempts", "int", fmt.Sprint(n)) }
 
 // Timeout sets the time limit for each attempt, after which the attempt fails. A job defaults to
 // its queue's setting, which is no limit unless changed.

@@ -122,11 +122,11 @@ func (e *DiscardError) outcome() requestedOutcome {
 	return requestedOutcome{kind: RunFailed, noRetry: true}
 }
 
-// ErrSuspended means that the job must wait for a signal or child jobs. When [Job.Suspend], [Run],
-// [RunMany] or [ChildHandle.Result] returns it, return it from the handler immediately. Any later
-// step or wait in that run returns it too.
-var ErrSuspended = errors.New("the job is suspended until its signal arrives or its child jobs " +
-	"finish: return this error from the handler")
+// ErrSuspended means that the job must wait for a signal, child jobs or its next round. When
+// [Job.Suspend], [Run], [RunMany], [ChildHandle.Result] or [Job.ContinueAsNew] returns it, return
+// it from the handler immediately. Any later step or wait in that run returns it too.
+var ErrSuspended = errors.New("the job is waiting for a signal, its child jobs or its next " +
+	"round: return this error from the handler")
 
 // ErrLost means that the job's lease was lost, and another worker may be running it. Return it from
 // the handler.

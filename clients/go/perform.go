@@ -4,11 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
 	"jobq/internal/pgjson"
 )
+
+const maxPerformRounds = 1000
 
 // PerformOption configures [Perform]. A [Signals] map is also a PerformOption.
 type PerformOption interface{ applyPerform(*performConfig) }
@@ -17,6 +20,7 @@ type PerformOption interface{ applyPerform(*performConfig) }
 type performConfig struct {
 	signals                 []Signals
 	isChild                 bool
+	earlierRounds           int
 	beforeHooks, afterHooks []func(*Job) error // called around the handler
 }
 
@@ -55,6 +59,9 @@ func LastCheckpoint[T any](target *T) PerformOption {
 // Each call is a job's only attempt, and runs all steps and child jobs. It never replays or
 // retries, so every error in a step becomes a [*StepFailed]. To test retries, use [Worker.RunAll].
 //
+// After [Job.ContinueAsNew], the next round runs at once, with the signals that are still unread.
+// Perform returns the last round's result, or an error if the job is still going after 1,000 rounds.
+//
 // Middleware is skipped, and the handler receives ctx itself. [Job.Suspend] returns [ErrSuspended]
 // unless [Signals] has an entry for it. Once ctx is cancelled, no further step starts. If a worker
 // would drop the result because it cannot be encoded, Perform returns [ErrResultDropped].
@@ -84,12 +91,13 @@ func performRaw(
 		return nil, noHandlerError(name)
 	}
 	job := &Job{
-		Queue: queue, Name: name, Attempt: 1, MaxAttempts: 1,
+		Queue: queue, Name: name, Round: p.earlierRounds + 1, Attempt: 1, MaxAttempts: 1,
 		Priority: defaultPriority, EnqueuedAt: time.Now(),
 		payload: pgjson.AsStored(payload), isChild: p.isChild, logger: w.config.log,
 		lifecycle: lifecycle{mu: &sync.Mutex{}, ctx: ctx, attemptLimit: 1},
 	}
-	store := &testStore{job: job, worker: w, signals: p.signals}
+	h := w.runner.handlers.forJob(job)
+	store := &testStore{job: job, worker: w, signals: p.signals, definition: h.definition}
 	job.store = store
 	job.attemptsUsed.Store(1)
 	for _, prepare := range p.beforeHooks {
@@ -97,13 +105,20 @@ func performRaw(
 			return nil, err
 		}
 	}
-	h := w.runner.handlers.forJob(job)
 	job.invoke(&result, &err, func() ([]byte, error) { return h.run(ctx, job, store) })
 	job.mu.Lock()
 	if job.end(job.settle(err)); err == nil && job.outcome == RunSuspended {
 		result, err = nil, ErrSuspended
 	}
+	next, hasContinued := store.nextPayload, store.nextPayload != nil && job.outcome == RunSuspended
 	job.mu.Unlock()
+	if hasContinued && job.Round < maxPerformRounds {
+		p.signals, p.beforeHooks, p.earlierRounds = store.unreadSignals(), nil, job.Round
+		return performRaw(ctx, w, queue, name, next, p)
+	} else if hasContinued {
+		err = fmt.Errorf("jobq: job %q is still continuing as new after %d rounds: give it a "+
+			"reason to return, or test it with RunAll and its ahead argument", name, job.Round)
+	}
 	for _, inspect := range p.afterHooks {
 		if readErr := inspect(job); readErr != nil {
 			err = errors.Join(err, readErr)

@@ -87,11 +87,11 @@ type postponedLease struct {
 
 // add postpones an operation, unless the worker has exited. Some operations are dropped instead,
 // because they would only delay shutdown or the job's outcome: updates that were handed over or
-// whose job has lost its lease, and suspend or await requests from a run that is over.
+// whose job has lost its lease, and waits from a run that is over.
 func (p *postponedOperations) add(o *operation) {
 	p.mu.Lock()
 	obsolete := o.handedOver || !o.job.holdsLease() && o.action == actionUpdate ||
-		o.job.isOver() && (o.action == actionSuspend || o.action == actionAwait)
+		o.job.isOver() && o.action.isWait()
 	p.mu.Unlock()
 	if obsolete {
 		return

@@ -49,6 +49,9 @@ func (r *jobRunner) accept(jobs []*jobRun) {
 	}
 	for i, job := range jobs {
 		r.leases.add(job)
+		if r.endsBySQL { // the handler may reach its wait in SQL, without our knowing
+			job.unreachedWait.Store(nil)
+		}
 		size := len(job.payload) + len(job.headers) + len(job.steps)
 		job.slots.meanJobSize = max(size, job.slots.meanJobSize+(size-job.slots.meanJobSize)/16)
 		job.slots.crashUsesAttempt = job.crashUsesAttempt

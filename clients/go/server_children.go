@@ -4,7 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+
+	"jobq/internal/errtext"
 )
+
+const duplicateObject = "42710"
 
 func (s serverStore) findChildren(step string, failed []failedChild) (children []Child, err error) {
 	var ids []int64
@@ -27,6 +31,13 @@ func (s serverStore) findChildren(step string, failed []failedChild) (children [
 		children = append(children, child)
 	}
 	return children, nil
+}
+
+func (s serverStore) findDiscarded(ids []int64) (string, error) {
+	list := intArray(ids)
+	resp, err := s.execute(s.run.tx.Load(), &operation{action: actionDiscardedChild, text: list},
+		"SELECT jobq._discarded_child($1, $2, $3::text::bigint[]), NULL", list)
+	return resp.status, err
 }
 
 // awaitChildrenSQL is a FROM item that spawns and awaits the children of job j with token t. It
@@ -105,6 +116,9 @@ func (s serverStore) spawn(
 		resp, err := s.execute(tx, &fresh, query, step, string(request.value), queue)
 		if resp.status == statusCancel {
 			return resp, abortErrors[AbortCancelled]
+		}
+		if errtext.SQLState(err) == duplicateObject {
+			return resp, &keyTakenError{err}
 		}
 		if err == nil && resp.status != "" {
 			s.onSaved(tx, step)

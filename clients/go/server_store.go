@@ -4,8 +4,10 @@ package jobq
 // the handler's transaction.
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"strconv"
 	"strings"
 	"time"
 
@@ -56,15 +58,17 @@ func (s serverStore) loadFinishedWaits() (finished *finishedWaits, err error) {
 }
 
 // execute runs query in tx. If tx is nil, it sends request through the results loop instead, and
-// waits for the response. An abort interrupts it, unless it is saving a step or a checkpoint. If
-// the response reports a cancellation, execute aborts the run, but does not return an error.
+// waits for the response. An abort interrupts it, unless it is saving a step, its start or a
+// checkpoint. If the response reports a cancellation, execute aborts the run, but does not return
+// an error.
 func (s serverStore) execute(tx *jobTransaction, request *operation, query string,
 	args ...any) (resp operationResponse, err error) {
 	j := s.run
-	ctx, isSave := j.ctx, request.action == actionStep || request.action == actionCheckpoint
+	ctx, isSave := j.ctx, request.action == actionStep || request.action == actionStartStep ||
+		request.action == actionCheckpoint
 	// If this call may release the lease, it is our last chance to store the job's progress.
 	withProgress := !isSave && request.action != actionFinishedWaits &&
-		request.action != actionSpawn
+		request.action != actionDiscardedChild && request.action != actionSpawn
 	j.mu.Lock()
 	if isSave {
 		ctx = j.untilOver()
@@ -119,6 +123,16 @@ func (j *jobRun) executeIn(ctx context.Context, db DB, withProgress bool, query 
 	return resp, err
 }
 
+func (s serverStore) startStep(
+	tx *jobTransaction, name string, starts, maxAttempts int,
+) (string, error) {
+	limit := strconv.Itoa(maxAttempts)
+	resp, err := s.execute(tx,
+		&operation{action: actionStartStep, text: name, seq: starts, value: []byte(limit)},
+		"SELECT jobq._start_step($1, $2, $3, $4, $5), NULL", name, starts, maxAttempts)
+	return resp.status, err
+}
+
 func (s serverStore) saveStep(tx *jobTransaction, name string, value []byte) error {
 	_, err := s.execute(tx, &operation{action: actionStep, text: name, value: value},
 		"SELECT jobq._step($1, $2, $3, $4::text::jsonb, false), NULL", name, string(value))
@@ -171,6 +185,33 @@ func (s serverStore) suspend(
 		FROM (VALUES ($1::bigint, $2::bigint, $3::text, nullif($4::text, ''), $5::text))
 			x(j, t, name, d, names), `+suspendSQL, wait, delay, string(anyOf))
 	return waitResult{resp.status, resp.value}, err
+}
+
+// continueSQL is an expression that continues job j with token t as new. An empty payload must be
+// an error, because NULL would keep the old one.
+const continueSQL = `jobq.continue_as_new(j, t, coalesce(v, '')::jsonb, nullif(d, '')::interval,
+	nullif(headers, '')::jsonb)`
+
+func (s serverStore) continueAsNew(ctx context.Context, payload any, delay string) error {
+	j, definition := s.run, s.run.handler.definition
+	value, err := definition.encodeRound(payload)
+	if err != nil {
+		return err
+	}
+	var suspended error // hidden from middleware, as in runChildren
+	err = definition.sendRound(ctx, &j.Job, value, func(value, headers []byte) error {
+		resp, err := s.execute(j.tx.Load(),
+			&operation{action: actionContinue, value: value, delay: delay, text: string(headers)},
+			`SELECT `+continueSQL+`, NULL
+			FROM (VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text))
+				x(j, t, v, d, headers)`, string(value), delay, string(headers))
+		if resp.status == statusContinued {
+			resp.status = statusSuspended
+		}
+		suspended = j.checkSuspended(resp.status)
+		return err
+	})
+	return cmp.Or(err, suspended)
 }
 
 func (s serverStore) checkCanWait() error {

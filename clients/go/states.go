@@ -124,7 +124,7 @@ const (
 	RunTimeout RunOutcome = "timeout"
 	// The handler returned [Snooze] or a cool-down.
 	RunSnoozed RunOutcome = "snoozed"
-	// The job is waiting for a signal or for child jobs.
+	// The job is waiting for a signal or for child jobs, or has continued as new.
 	RunSuspended RunOutcome = "suspended"
 	// The handler stopped because the job was cancelled.
 	RunCancelled RunOutcome = "cancelled"

@@ -19,6 +19,7 @@ const maxStepNameBytes = 230
 // and waits are therefore prefixed with the enclosing step's name, as in "round 1/vote".
 type usedNames struct {
 	steps    sync.Map // names of child calls, and of steps that are running or have succeeded
+	attempts sync.Map // maps the name of a step with MaxAttempts to its *stepAttempts
 	failures finalFailures
 
 	checkpoints atomic.Int64 // how many this run has saved

@@ -26,6 +26,7 @@ type stepScope struct {
 	interrupted bool // see interruptCaller; also set once the step has finished
 
 	hasNestedCalls bool       // if so, only a replay can retry it without repeating them
+	hasOwnAttempts bool       // the step has MaxAttempts; set before its function is called
 	retryPlan      *retryPlan // see wouldRetry
 }
 

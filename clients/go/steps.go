@@ -2,7 +2,6 @@ package jobq
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"reflect"
 
@@ -12,9 +11,13 @@ import (
 
 // Step runs a workflow step and saves its result, so that later runs of the job skip it.
 //
-// If the worker crashes before the result is saved, the step runs again. Use the job ID and step
-// name as an idempotency key for external services. In a transactional handler, steps commit or
-// roll back with the transaction.
+// If the worker crashes before the result is saved, the step runs again. Give external services
+// [Job.IdempotencyKey] and the step name as their key, or set [MaxAttempts]. In a transactional
+// handler, steps commit or roll back with the transaction.
+//
+// MaxAttempts limits how often the step may start, counting starts that a crash or shutdown has
+// interrupted, but not those that snoozed. The job's own limit still applies. Using it in a
+// transactional handler, or around a wait or child job, marks the job dead.
 //
 // Names must be unique within the job, so include an index in loops. They can have up to 230 bytes,
 // and must not start with "jobq.". A name that breaks these rules marks the job dead. Nested steps,
@@ -36,15 +39,18 @@ import (
 // [Definition.Enqueue]. The job is then marked dead without a retry, even if the handler ignores
 // the error.
 func Step[T any](ctx context.Context, job *Job, name string,
-	do func(context.Context) (T, error)) (result T, err error) {
-	err = job.namedStep(ctx, name, func(ctx context.Context, fullName string) (err error) {
-		result, err = runStep(ctx, job, fullName, name, do)
+	do func(context.Context) (T, error), options ...StepOption) (result T, err error) {
+	err = job.namedStep(ctx, name, func(ctx context.Context, fullName string) error {
+		maxAttempts, err := stepMaxAttempts(options)
+		if err == nil {
+			result, err = runStep(ctx, job, fullName, name, maxAttempts, do)
+		}
 		return err
 	})
 	return result, err
 }
 
-func runStep[T any](ctx context.Context, job *Job, name, localName string,
+func runStep[T any](ctx context.Context, job *Job, name, localName string, maxAttempts int,
 	do func(context.Context) (T, error)) (result T, err error) {
 	// Capture the transaction now. If the step function is still running when this transaction
 	// ends, its result must not be saved in a later transaction.
@@ -59,8 +65,7 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 		return result, err
 	}
 	if stored, ok := job.store.findStep(failurePrefix + name); ok {
-		failed := &StepFailed{Step: localName}
-		_ = json.Unmarshal(stored, &failed.Message)
+		failed := fromSavedFailure(localName, stored)
 		failed.original = Discard(
 			fmt.Sprintf("step %q failed in an earlier run: %s", name, failed.Message))
 		return result, failures.add(finalFailure{name: name, err: failed})
@@ -68,23 +73,42 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string,
 	if err = job.goOn(tx); err != nil {
 		return result, err
 	}
+	var attempts *stepAttempts
+	status := startOK
+	if maxAttempts > 0 {
+		attempts = job.attemptsOf(name, maxAttempts)
+		if status, err = attempts.start(ctx, tx); err != nil {
+			return result, err
+		}
+	}
+	if status == startNone {
+		text := fmt.Sprintf("step %q was interrupted, and has no attempts left", localName)
+		failed := &StepFailed{Step: localName, Message: text, Interrupted: true}
+		failed.original = Discard(text + ". Check whether it took effect before you retry")
+		return result, failures.add(finalFailure{name, failed, failed.savedForm(), false})
+	}
 	if result, err = callStep(ctx, do); err != nil {
+		if requested, _ := asOutcome(err); attempts != nil && requested.kind == RunSnoozed {
+			attempts.giveBack(tx)
+		}
 		if err := job.checkRethrow(ctx, err); err != nil {
 			return result, err
 		}
 		isFailure, mayRepeat := job.isStepFailure(ctx, err)
+		mayRepeat = mayRepeat && status != startLast
 		// If a sibling's final failure has cancelled the step, as it does with
 		// errgroup.WithContext, retrying is pointless, since that would happen again.
-		isFinal := anyLeaf(err, is[*StepFailed]) ||
+		isFinal := status == startLast || anyLeaf(err, is[*StepFailed]) ||
 			ctx.Err() == context.Canceled && failures.hasRecent()
 		if !isFailure || !isFinal && job.store.wouldRetry(ctx, err) {
 			return result, err
 		}
 		failed := &StepFailed{Step: localName, Message: failureMessage(err)}
+		failed.Interrupted = anyLeaf(err, isInterruptedStep)
 		failed.original, _ = restoreOriginals(err) // it may be a nested step's
 		// A replay would not have a partial result either.
 		var zero T
-		return zero, failures.add(finalFailure{name, failed, failed.Message, mayRepeat})
+		return zero, failures.add(finalFailure{name, failed, failed.savedForm(), mayRepeat})
 	}
 	if err = job.checkResult(ctx); err != nil {
 		return result, err

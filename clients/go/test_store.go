@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -18,11 +19,14 @@ type testStore struct {
 	signals     []Signals
 	readSignals sync.Map // keyed by the index in signals and the name
 	started     sync.Map // maps a step to its children's outcomes
+	definition  roundEncoder
+	nextPayload []byte // set by continueAsNew; protected by the job's mu
 }
 
 func (*testStore) findStep(string) (json.RawMessage, bool)              { return nil, false }
 func (*testStore) findWait(string) (_ waitResult, _ bool, _ error)      { return }
 func (*testStore) findChildren(string, []failedChild) ([]Child, error)  { return nil, nil }
+func (*testStore) findDiscarded([]int64) (string, error)                { return "", nil }
 func (*testStore) wouldRetry(context.Context, error) bool               { return false }
 func (*testStore) saveStep(*jobTransaction, string, []byte) error       { return nil }
 func (*testStore) saveCheckpoint(*jobTransaction, []byte) (bool, error) { return false, nil }
@@ -33,6 +37,14 @@ func (*testStore) onConcurrentWaits()                                   {}
 func (*testStore) progress([]byte)                                      {}
 func (*testStore) log([]byte)                                           {}
 func (*testStore) setCost(int)                                          {}
+
+// startStep needs no count from earlier runs, and no step is called again after its last start.
+func (*testStore) startStep(_ *jobTransaction, _ string, starts, maxAttempts int) (string, error) {
+	if starts < maxAttempts {
+		return startOK, nil
+	}
+	return startLast, nil
+}
 
 // suspend consumes the first unread signal that matches one of the names. If there is none, it
 // simulates a timeout if the wait is already due or any name maps to nil, and otherwise a
@@ -53,6 +65,30 @@ func (s *testStore) suspend(_ string, names []string, timeout time.Duration) (wa
 		return waitResult{Status: statusTimeout}, nil
 	}
 	return waitResult{Status: statusSuspended}, nil
+}
+
+func (s *testStore) continueAsNew(_ context.Context, payload any, _ string) error {
+	value, err := s.definition.encodeRound(payload)
+	if err != nil {
+		return err
+	}
+	s.job.mu.Lock()
+	s.nextPayload = value
+	s.job.mu.Unlock()
+	return s.job.checkSuspended(statusSuspended)
+}
+
+// unreadSignals returns the signals for the next round.
+func (s *testStore) unreadSignals() (unread []Signals) {
+	for i, signals := range s.signals {
+		signals = maps.Clone(signals)
+		maps.DeleteFunc(signals, func(name string, _ any) bool {
+			_, isRead := s.readSignals.Load([2]any{i, name})
+			return isRead
+		})
+		unread = append(unread, signals)
+	}
+	return unread
 }
 
 func (s *testStore) startChildren(
@@ -101,6 +137,7 @@ func (s *testStore) enterTransaction(tx *jobTransaction) error {
 	s.readSignals.Clear()
 	s.job.mu.Lock()
 	defer s.job.mu.Unlock()
+	s.nextPayload = nil
 	return s.job.enterTransaction(tx)
 }
 

@@ -22,7 +22,8 @@ const (
 // inside an error that overrides the meaning of its causes.
 func leafErrors(err error) (leaves []error) {
 	retry, isRetryIn := err.(*RetryInError)
-	if !isRefusal(err) && !is[*restoredError](err) && (!isRetryIn || isRunEnded(retry.Err)) {
+	if !isRefusal(err) && !is[*restoredError](err) && !is[*keyTakenError](err) &&
+		(!isRetryIn || isRunEnded(retry.Err)) {
 		for _, cause := range errtext.DirectCauses(err) {
 			leaves = append(leaves, leafErrors(cause)...)
 		}

@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -69,6 +70,7 @@ func (j *Job) suspend(
 			return false, err
 		}
 		wait = used.nextWaitName(name)
+		j.onReached(`wait "` + wait + `"`)
 		if result, found, err = j.store.findWait(wait); found {
 			used.recordWait(name, wait)
 		}
@@ -92,7 +94,7 @@ func (j *Job) suspend(
 func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send func() error) error {
 	wasFatal := j.fatalError() != nil
 	err := j.wait(ctx, func() (found bool, err error) {
-		if err := j.store.checkCanWait(); err != nil {
+		if err := cmp.Or(j.checkOutsideLimitedStep(ctx), j.store.checkCanWait()); err != nil {
 			return false, err
 		}
 		if found, err = find(); found && err == nil {
@@ -109,6 +111,24 @@ func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send f
 		j.store.onConcurrentWaits()
 	}
 	return j.guard(err)
+}
+
+// onReached records that the handler has reached a wait, described as in jobq._dequeue_any.
+func (j *Job) onReached(wait string) {
+	if unreached := j.unreachedWait.Load(); unreached != nil && *unreached == wait {
+		j.unreachedWait.Store(nil)
+	}
+}
+
+// warnIfWaitSkipped must be called once the handler has succeeded. A skipped wait cannot be an
+// error, because a deploy may have removed it on purpose.
+func (j *Job) warnIfWaitSkipped(log Logger) {
+	if wait := j.unreachedWait.Load(); wait != nil {
+		j.unreachedWait.Store(nil)
+		j.log(log.Warn, "returned without reaching the wait that woke it ("+*wait+"), so this "+
+			"replay took another path. Read the clock, random values and other changing data "+
+			"inside a step")
+	}
 }
 
 // checkSuspended returns an error if the response to a wait has this status because the job was

@@ -177,7 +177,7 @@ func useClient(db jobq.DB, c command) (any, error) {
 	return object{
 		"id": fmt.Sprint(job.ID), "queue": job.Queue, "name": job.Name, "state": job.State, "ended": job.Ended(),
 		"attempt": job.Attempt, "result": job.Result, "last_error": job.LastError,
-		"error_kind": job.ErrorKind, "result_dropped": dropReason(job.ResultDropped),
+		"round": job.Round, "error_kind": job.ErrorKind, "result_dropped": dropReason(job.ResultDropped),
 	}, nil
 }
 

@@ -202,6 +202,7 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		}
 		tell(object{
 			"event": "rescued", "job": fmt.Sprint(job.ID), "step": step, "message": err.Error(),
+			"interrupted": failed != nil && failed.Interrupted,
 		})
 	case "finally":
 		must(json.Unmarshal(list[0], &name))
@@ -243,6 +244,23 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 			return stepResult, err
 		})
 		return err
+	case "limited":
+		must(json.Unmarshal(list[0], &text))
+		_, err := jobq.Step(ctx, job, text, func(ctx context.Context) (stepResult any, err error) {
+			tell(object{"event": "step", "job": fmt.Sprint(job.ID), "name": text})
+			err = act(ctx, job, tx, convert[string](list[2]), list[3], &stepResult)
+			return stepResult, err
+		}, jobq.MaxAttempts(convert[int](list[1])))
+		return err
+	case "continue":
+		if delay := convert[string](list[1]); delay != "" {
+			return job.ContinueAsNew(ctx, convert[payload](list[0]), jobq.Delay(interval(delay)))
+		}
+		return job.ContinueAsNew(ctx, convert[payload](list[0]))
+	case "tally":
+		counts := convert[[]int](list[0])
+		*result = counts
+		return tally(ctx, job, counts, convert[int](list[1]))
 	case "suspend":
 		var limit *string
 		must(json.Unmarshal(list[0], &text))
@@ -309,6 +327,24 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 	return nil
 }
 
+func tally(ctx context.Context, job *jobq.Job, counts []int, roundsLeft int) error {
+	for range 10 {
+		var sent [2]int
+		if _, err := job.Suspend(ctx, "m", jobq.Forever, &sent); err != nil {
+			return err
+		}
+		sender, n := sent[0], sent[1]
+		if n != counts[sender] {
+			return jobq.Discard(fmt.Sprintf("%d sent %d out of order", sender, n))
+		}
+		counts[sender]++
+	}
+	if roundsLeft == 1 {
+		return nil
+	}
+	return job.ContinueAsNew(ctx, payload{{"tally": convert[raw]([]any{counts, roundsLeft - 1})}})
+}
+
 func runChildren(ctx context.Context, job *jobq.Job, many bool, list []json.RawMessage) (err error) {
 	var step, queue string
 	var given, defaults object
@@ -344,6 +380,7 @@ func play(ctx context.Context, actions payload, job *jobq.Job, tx pgx.Tx) (resul
 	tell(object{
 		"event": "started", "job": id, "attempt": job.Attempt, "name": job.Name, "group": group,
 		"priority": job.Priority, "enqueued_at": job.EnqueuedAt.UnixMilli(),
+		"round": job.Round, "key": job.IdempotencyKey(),
 	})
 	var once sync.Once
 	aborted := func() {

@@ -104,6 +104,8 @@ func (p program) node(ctx context.Context, value raw, kind string, args []raw) (
 		return raw("null"), nil
 	case "rescue":
 		return p.rescue(ctx, value, args[0], args[1])
+	case "continue":
+		return nil, p.job.ContinueAsNew(ctx, p.childPayload(args[0]))
 	}
 	label := convert[string](args[0])
 	switch kind {
@@ -130,12 +132,13 @@ func (p program) node(ctx context.Context, value raw, kind string, args []raw) (
 
 func (p program) step(
 	ctx context.Context, label string, work func(context.Context) (raw, error),
+	options ...jobq.StepOption,
 ) (raw, error) {
 	id, name := fmt.Sprint(p.job.ID), label+p.suffix
 	value, err := jobq.Step(ctx, p.job, name, func(ctx context.Context) (raw, error) {
 		tell(object{"event": "step", "job": id, "name": name, "late": p.aborted.Load()})
 		return work(ctx)
-	})
+	}, options...)
 	if err == nil {
 		tell(object{"event": "stepped", "job": id, "name": name})
 	}
@@ -143,8 +146,8 @@ func (p program) step(
 }
 
 type effectOptions struct {
-	MS, Fail, Tries int
-	Discard, Hold   bool
+	MS, Fail, Tries, Limit int
+	Discard, Hold          bool
 }
 
 func (p program) effect(ctx context.Context, value raw, label string, o effectOptions) (raw, error) {
@@ -175,8 +178,12 @@ func (p program) effect(ctx context.Context, value raw, label string, o effectOp
 		}
 		return fmt.Appendf(nil, `{"name": %q, "id": 1}`, name), err
 	}
+	var options []jobq.StepOption
+	if o.Limit > 0 {
+		options = append(options, jobq.MaxAttempts(o.Limit))
+	}
 	for try := 1; ; try++ {
-		if result, err := p.step(ctx, label, work); err == nil || try >= o.Tries {
+		if result, err := p.step(ctx, label, work, options...); err == nil || try >= o.Tries {
 			return result, err
 		}
 	}
@@ -186,7 +193,8 @@ func (p program) rescue(ctx context.Context, value, body, fallback raw) (raw, er
 	result, err := p.sequence(ctx, value, body)
 	var failed *jobq.StepFailed
 	if errors.As(err, &failed) {
-		return p.sequence(ctx, convert[raw]([]string{failed.Step, failed.Message}), fallback)
+		value = convert[raw]([]any{failed.Step, failed.Message, failed.Interrupted})
+		return p.sequence(ctx, value, fallback)
 	}
 	if errors.As(err, new(*jobq.ChildFailed)) {
 		return p.sequence(ctx, raw("[]"), fallback)
