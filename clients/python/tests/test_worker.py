@@ -59,6 +59,9 @@ def test_job_exposes_only_its_public_attributes(db, queue, jobs):
         assert jobs.states() == ["completed"]
     assert jobs.column("result")[0] == {
         "id": job_id,
+        "idempotency_key": str(job_id),
+        "round": 1,
+        "continue_as_new": "method",
         "name": "look",
         "queue": queue,
         "payload": [1],

@@ -51,9 +51,9 @@ def failure_message(error: BaseException) -> str:
     return join_truncated([error_message(error) or "the step failed"], MAX_MESSAGE_BYTES)
 
 
-def to_saved_failure(error: StepFailed) -> Any:
+def to_saved_failure(message: str, interrupted: bool) -> Any:
     """A step's failure is saved as its message, or as an object if it was interrupted."""
-    return {"message": str(error), "interrupted": True} if error.interrupted else str(error)
+    return {"message": message, "interrupted": True} if interrupted else message
 
 
 def from_saved_failure(step: str, saved: Any) -> StepFailed:

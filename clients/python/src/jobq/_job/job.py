@@ -385,9 +385,9 @@ class Job:
                 if name in steps:
                     return self._replay(name, steps[name], codec)
                 if (saved := steps.get(FAILURE_PREFIX + name)) is not None:
-                    failed = from_saved_failure(local_name, saved)
-                    earlier = Discard(f'step "{name}" failed in an earlier run: {failed}')
-                    raise self._step_failed(name, failed, earlier, is_saved=True)
+                    message = str(from_saved_failure(local_name, saved))
+                    earlier = Discard(f'step "{name}" failed in an earlier run: {message}')
+                    raise self._step_failed(name, local_name, saved, earlier, is_saved=True)
             if run.final_failures is not None:
                 await run.go_on()
             is_last_start = False
@@ -422,9 +422,9 @@ class Job:
             raise
         if status == "none":
             text = f'step "{local_name}" was interrupted, and has no attempts left'
-            failed = StepFailed(local_name, text, interrupted=True)
+            value = to_saved_failure(text, interrupted=True)
             original = Discard(f"{text}. Check whether it took effect before you retry")
-            raise self._step_failed(name, failed, original, is_last_start=True)
+            raise self._step_failed(name, local_name, value, original, is_last_start=True)
         return status == "last"
 
     def _replay(self, name: str, stored: Any, codec: ResultCodec) -> Any:
@@ -454,23 +454,24 @@ class Job:
                 if isinstance(error, StepFailed)
                 else is_last_start and is_cancelled
             )
-            failed = StepFailed(local_name, failure_message(error), interrupted)
-            raise self._step_failed(name, failed, error, is_last_start=is_last_start)
+            value = to_saved_failure(failure_message(error), interrupted)
+            raise self._step_failed(name, local_name, value, error, is_last_start=is_last_start)
 
     def _step_failed(
         self,
         name: str,
-        error: StepFailed,
+        local_name: str,
+        value: Any,
         original: BaseException,
         is_saved: bool = False,
         is_last_start: bool = False,
     ) -> Exception:
+        """Returns the StepFailed for a failure, given the `value` under which it is saved."""
         if (nested := failure_of(original)) is not None:
             original = nested.original or original
-        unsaved = None if is_saved else to_saved_failure(error)
         may_repeat = self._run.scopes.may_repeat_step and not is_last_start
-        failure = FinalFailure(original, unsaved, may_repeat, is_final=True)
-        return self._run.add_failure(name, error, failure)
+        failure = FinalFailure(original, None if is_saved else value, may_repeat, is_final=True)
+        return self._run.add_failure(name, from_saved_failure(local_name, value), failure)
 
     @property
     def _used_names(self) -> UsedNames:
