@@ -12,7 +12,6 @@ import (
 	"net/url"
 	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -206,7 +205,7 @@ func (e *httpTarget) requestHeaders(job *jobq.Job, metadata []metadataField) htt
 	for name, values := range e.headers {
 		h[name] = values
 	}
-	id, eventType := strconv.FormatInt(job.ID, 10), job.Name
+	id, eventType := job.IdempotencyKey(), job.Name
 	if eventType == "" {
 		eventType = "jobq.job"
 	}
