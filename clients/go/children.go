@@ -83,7 +83,8 @@ func notRetriedHint(err error) string {
 			return "This job is not retried. Change the key, or let the job that has it finish, " +
 				"and then retry this one."
 		}
-		if failed, ok := leaf.(*ChildFailed); ok && failed.discardedID != "" && !failed.isSaved.Load() {
+		failed, ok := leaf.(*ChildFailed)
+		if ok && failed.discardedID != "" && !failed.isSaved.Load() {
 			return "This job is not retried, because child job " + failed.discardedID +
 				" was discarded. Fix the cause, and retry that job before this one."
 		}

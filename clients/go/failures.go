@@ -3,7 +3,6 @@ package jobq
 // This file tracks a run's failed calls and fatal errors, and chooses the error to report.
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,17 +73,19 @@ func (l *lifecycle) errorToReport(returned error) error {
 		for _, call := range l.failedCalls {
 			own, _ := asOutcome(call.err)
 			if wraps(returned, call.err) && requested == own && !hasFinal && !hasRefusal {
-				l.errorHint = cmp.Or(notRetriedHint(returned), l.errorHint)
 				return returned // the handler has only added context
 			}
 		}
-		l.errorHint = cmp.Or(notRetriedHint(l.failedCalls[0].err), l.failedCalls[0].hint())
+		l.errorHint = l.failedCalls[0].hint()
 		return l.failedCalls[0].err
 	}
 	if err := l.errIfStopped(); err != nil && hasFinal && (hasRefusal || l.handlerInterrupted) {
 		return err
 	}
-	l.errorHint = cmp.Or(notRetriedHint(returned), l.errorHint)
+	if hint := notRetriedHint(returned); hint != "" {
+		l.errorHint = hint
+		l.failedFinally.Store(true)
+	}
 	return l.originalError(returned)
 }
 

@@ -128,9 +128,7 @@ func restoreOriginals(err error) (restored error, isFinal bool) {
 		case *StepFailed:
 			originals, isFinal = append(originals, cmp.Or(failed.original, leaf)), true
 		case *ChildFailed:
-			isFinal = isFinal || failed.isSaved.Load() || failed.discardedID != ""
-		case *keyTakenError:
-			isFinal = true
+			isFinal = isFinal || failed.isSaved.Load()
 		}
 	}
 	if originals != nil {
