@@ -1,7 +1,12 @@
 -- Functions and views for inspecting and redriving dead jobs.
 
+-- The columns are listed, because an update could not insert a new one before kind.
 CREATE VIEW jobq_internal.dead_letter_kind AS
-SELECT d.*, jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind
+SELECT d.id, d.created, d.died, d.queue_id, d.attempt, d.max_attempts, d.priority, d.timeout,
+	d.expires, d.reason, d.last_error, d.name, d.group_key, d.unique_key, d.payload, d.headers,
+	d.failures, d.outdated, d.enqueued_by, d.token, d.started, d.worker, d.group_lease, d.batch,
+	d.steps, d.crashes, d.free_attempts, d.cost, d.log, d.dependent, d.awaited, d.left_token,
+	jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind
 FROM jobq_internal.dead_letter d;
 COMMENT ON VIEW jobq_internal.dead_letter_kind IS
 'Internal: dead jobs with their error kinds, computed the same way as in the index.';

@@ -127,7 +127,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'id created queue_id max_attempts priority timeout expires name group_key unique_key '
 			'payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease '
 			'batch returned crashes free_attempts cost dependent awaited left_token '
-			'no_handler no_transaction was_dead unstarted'),
+			'no_handler no_transaction was_dead unstarted round last_wait'),
 		('dependency', 'job_id on_job ended since queue_id'),
 		('unresolved', 'seq job_id from_job cancels since'),
 		('member', 'batch job_id check_at in_after child unknown queue_id'),
@@ -165,12 +165,12 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'id created died queue_id attempt max_attempts priority timeout expires reason '
 			'last_error name group_key unique_key payload headers failures outdated enqueued_by '
 			'token started worker group_lease batch steps crashes free_attempts cost log dependent '
-			'awaited left_token'),
+			'awaited left_token round'),
 		('history_far',
 			'id token created started finished expiry queue_id attempt max_attempts priority state '
 			'name group_key unique_key worker payload headers result progress failures enqueued_by '
 			'batch steps crashes cost log given_attempts given_cost timeout group_lease '
-			'dependent')) t (name, columns);
+			'dependent round')) t (name, columns);
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1',
 		'all history tables have the same columns')
 	FROM pg_class

@@ -131,7 +131,7 @@ INSERT INTO expected
 		('_step', 'c', $$SELECT jobq._step({active}, {token}, 's', NULL, false)$$),
 		('_start_step', 'c', $$SELECT jobq._start_step({active}, {token}, 's', 1, 1)$$),
 		('_discarded_child', 'c', $$SELECT jobq._discarded_child({active}, {token}, '{}')$$),
-		('continue_as_new', 'c', $$SELECT jobq.continue_as_new({active}, {token}, '1')$$),
+		('continue_as_new', 'c', $$SELECT jobq.continue_as_new({active}, {token})$$),
 		('_spawn', 'c', $$SELECT jobq._spawn({active}, {token}, 'children', '[]')$$),
 		('spawn', 'c', $$SELECT jobq.spawn({active}, {token}, 'children', '[]')$$),
 		('await', 'c', $$SELECT count(*) FROM jobq.await({active}, {token}, '{}')$$),

@@ -638,6 +638,60 @@ SELECT j.job_id, j.queue, j.state, j.name, j.group_key, j.attempt, j.max_attempt
 FROM jobq_internal.job_full j
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 
+CREATE OR REPLACE VIEW jobq_internal.dead_letter_kind AS
+SELECT d.id, d.created, d.died, d.queue_id, d.attempt, d.max_attempts, d.priority, d.timeout,
+	d.expires, d.reason, d.last_error, d.name, d.group_key, d.unique_key, d.payload, d.headers,
+	d.failures, d.outdated, d.enqueued_by, d.token, d.started, d.worker, d.group_lease, d.batch,
+	d.steps, d.crashes, d.free_attempts, d.cost, d.log, d.dependent, d.awaited, d.left_token,
+	jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind
+FROM jobq_internal.dead_letter d;
+
+CREATE OR REPLACE VIEW jobq.schedules AS
+SELECT s.name,
+	s.queue,
+	s.cron,
+	s.timezone,
+	CASE WHEN NOT s.enabled THEN 'disabled'
+		WHEN s.next_run IS NOT NULL THEN 'active'
+		WHEN s.finished THEN 'finished'
+		ELSE 'broken' END AS state,
+	s.next_run AS next_run_at,
+	s.last_run AS last_run_at,
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -s.last_job),
+		(SELECT j.state FROM jobq.job(s.last_job) j)) AS last_job_state,
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -s.last_job)
+		AS last_job_error,
+	s.last_job AS last_job_id,
+	s.last_outcome,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN s.last_error END AS last_error,
+	s.missed,
+	s.overlap,
+	(s.options ->> 'name') COLLATE "C" AS job_name,
+	(s.options ->> 'priority')::int AS priority,
+	(s.options ->> 'max_attempts')::int AS max_attempts,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN s.payload END AS payload,
+	s.owner::text,
+	s.created AS created_at,
+	s.changed AS changed_at,
+	s.paused,
+	(s.options ->> 'group_key') COLLATE "C" AS group_key,
+	(s.options ->> 'timeout')::interval AS timeout,
+	(s.options ->> 'expires_in')::interval AS expires_in,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN nullif(s.options -> 'headers', 'null') END
+		AS headers,
+	s.jitter,
+	(s.options ->> 'cost')::int AS cost
+FROM jobq_internal.readable_schedule s;
+
+CREATE OR REPLACE VIEW jobq.schedule_runs AS
+SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at,
+	CASE WHEN jobq_internal.may_read(r.queue_id) THEN r.detail END AS detail,
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
+		(SELECT j.state FROM jobq.job(r.job_id) j)) AS job_state,
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error,
+	r.queue
+FROM jobq_internal.readable_run r;
+
 CREATE OR REPLACE FUNCTION jobq_internal.timeline_rows(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
 		finished_at timestamptz, state text, worker text, error text, result jsonb)
