@@ -80,6 +80,14 @@ lint_js()
 	exit "${PIPESTATUS[0]}"
 )
 
+# Checks the JSDoc types of the dashboard's modules that start with "// @ts-check". That comment is
+# --checkJs for one file, whereas the option would also check the untyped modules that it imports.
+check_page_types()
+{
+	install_npm "${node_modules%/*}" scripts/lint &&
+		"$node_modules/.bin/tsc" --allowJs --noEmit --strict --target es2023 tools/web/page/*.js
+}
+
 # Skipped on older versions of Node.js, such as Debian 12's, where dependency-cruiser doesn't start.
 lint_node_layers()
 {
@@ -168,6 +176,7 @@ check 'Python format (ruff)' "$venv/bin/ruff" format --check --output-format=con
 check 'Python (ruff)' "$venv/bin/ruff" check --output-format=concise "${python_files[@]}"
 check 'JavaScript, TypeScript and CSS format (Prettier)' js_format --check
 check 'JavaScript and TypeScript (ESLint)' lint_js
+check 'JSDoc types in the dashboard (tsc)' check_page_types
 check 'Node.js layers and import cycles (dependency-cruiser)' lint_node_layers
 check 'Go layers' env -C clients/go go run ../../scripts/lint/go_layers.go
 for module in clients/go clients/go/test test/docs/prelude tools/run; do
