@@ -66,6 +66,7 @@ func (l *lifecycle) errorToReport(returned error) error {
 	if err := l.fatalError(); err != nil {
 		return err
 	}
+	l.failedStep = l.stepThatReturned(returned)
 	// A handler that was kept from going on, perhaps from undoing its work, must run again.
 	hasFinal, hasRefusal := anyLeaf(returned, isFinalFailure), anyLeaf(returned, isRefusal)
 	if len(l.failedCalls) > 0 && (l.handlerInterrupted || anyLeaf(returned, isSavedFailure)) {
@@ -76,7 +77,7 @@ func (l *lifecycle) errorToReport(returned error) error {
 				return returned // the handler has only added context
 			}
 		}
-		l.errorHint = l.failedCalls[0].hint()
+		l.errorHint, l.failedStep = l.failedCalls[0].hint(), l.stepThatReturned(l.failedCalls[0].err)
 		return l.failedCalls[0].err
 	}
 	if err := l.errIfStopped(); err != nil && hasFinal && (hasRefusal || l.handlerInterrupted) {
@@ -87,6 +88,20 @@ func (l *lifecycle) errorToReport(returned error) error {
 		l.failedFinally.Store(true)
 	}
 	return l.originalError(returned)
+}
+
+// stepThatReturned returns the name of the step whose unsaved failure err contains, or "".
+func (l *lifecycle) stepThatReturned(err error) string {
+	for _, call := range l.failedCalls {
+		if call.step != nil && wraps(err, call.err) {
+			return call.step.name
+		}
+	}
+	var failed *StepFailed
+	if errors.As(err, &failed) && !failed.isSaved.Load() {
+		return failed.qualifiedName
+	}
+	return ""
 }
 
 // originalError undoes the replacement of an error by StepFailed, now that nothing can act on it.

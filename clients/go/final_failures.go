@@ -41,8 +41,9 @@ type StepFailed struct {
 	// have been done. That can happen only to a step with MaxAttempts, or one around it.
 	Interrupted bool
 
-	original error       // what the job's error will be if this leaves the handler
-	isSaved  atomic.Bool // the handler has gone on from it
+	qualifiedName string      // unset if an earlier run has saved the failure
+	original      error       // what the job's error will be if this leaves the handler
+	isSaved       atomic.Bool // the handler has gone on from it
 }
 
 // Error returns the message of the step's error.

@@ -102,10 +102,15 @@ func (j *Job) mayDieOfResult(result []byte) bool {
 	return result != nil && (j.isChild || j.isBatchMember) && !j.resultIsOptional
 }
 
-// failureText is like errtext.Format, but adds the hint of a handler that has returned.
+// failureText is like errtext.Format, but adds the hint and failed step of a handler that has
+// returned.
 func (j *Job) failureText(err error) string {
-	if j.errorHint == "" {
-		return errtext.Format(err)
+	parts := []string{errtext.Format(err)}
+	if j.errorHint != "" {
+		parts = append(parts, "Hint: "+j.errorHint)
 	}
-	return errtext.Join(errtext.Format(err), "Hint: "+j.errorHint)
+	if j.failedStep != "" {
+		parts = append(parts, "Failed step: "+j.failedStep)
+	}
+	return errtext.Join(parts...)
 }

@@ -83,7 +83,7 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string, maxAt
 	}
 	if status == startNone {
 		text := fmt.Sprintf("step %q was interrupted, and has no attempts left", localName)
-		failed := &StepFailed{Step: localName, Message: text, Interrupted: true}
+		failed := &StepFailed{Step: localName, Message: text, Interrupted: true, qualifiedName: name}
 		failed.original = Discard(text + ". Check whether it took effect before you retry")
 		return result, failures.add(finalFailure{name, failed, failed.savedForm(), false})
 	}
@@ -103,7 +103,7 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string, maxAt
 		if !isFailure || !isFinal && job.store.wouldRetry(ctx, err) {
 			return result, err
 		}
-		failed := &StepFailed{Step: localName, Message: failureMessage(err)}
+		failed := &StepFailed{Step: localName, Message: failureMessage(err), qualifiedName: name}
 		failed.Interrupted = anyLeaf(err, isInterruptedStep)
 		failed.original, _ = restoreOriginals(err) // it may be a nested step's
 		// A replay would not have a partial result either.

@@ -40,6 +40,7 @@
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
 #include "jobs/workflows/outcome.h"
+#include "jobs/workflows/round.h"
 #include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
 #include "store/error_kind.h"
@@ -293,6 +294,8 @@ restore_dead_job(RedriveState *state, TupleTableSlot *dead)
 	if (!slot_attisnull(dead, Anum_dead_letter_log))
 		steps_restore_log(state->queue, origin.job_id, slot_value(dead, Anum_dead_letter_log));
 	signals_redrive(state->queue, origin.job_id, state->discard_steps);
+	if (state->discard_steps)
+		round_discard_children(origin.job_id);
 	return job;
 }
 

@@ -170,9 +170,9 @@ static const char *const outcome_phrases[] = {
 };
 
 /* Report a dead dependency, and suggest redriving it unless it is outdated. */
-static void
-describe_dead_dependency(ReasonList *list, const char *kind, const char *name,
-						 const JobInfo *dependency)
+void
+explain_dead_dependency(ReasonList *list, const char *kind, const char *name,
+						const JobInfo *dependency)
 {
 	bool outdated = DatumGetBool(dependency->values[JOB_OUTDATED]);
 
@@ -216,7 +216,7 @@ describe_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedJobSe
 		case JOB_IS_FINISHED:
 			stuck = dependency->outcome != OUTCOME_COMPLETED;
 			if (dependency->outcome == OUTCOME_DEAD)
-				describe_dead_dependency(list, "dependency", name, dependency);
+				explain_dead_dependency(list, "dependency", name, dependency);
 			else
 				reason_add(list, "dependency", "%s %s", name, outcome_phrases[dependency->outcome]);
 			break;
@@ -269,7 +269,7 @@ describe_indirect_blockers(ReasonList *list, const JobInfo *job, RelatedJobSearc
 			continue;
 		}
 		if (info->outcome == OUTCOME_DEAD)
-			describe_dead_dependency(list, kind, name, info);
+			explain_dead_dependency(list, kind, name, info);
 		else
 			reason_add(list, kind, "%s %s", name, outcome_phrases[info->outcome]);
 		job_info_free(info);

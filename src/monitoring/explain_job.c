@@ -39,6 +39,7 @@
 #include "monitoring/explain_locks.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/explain_stalls.h"
+#include "monitoring/explain_workflow.h"
 #include "monitoring/job_info.h"
 #include "monitoring/reason.h"
 #include "shmem/claim_cursor.h"
@@ -311,7 +312,7 @@ describe_details(ExplainJobState *es)
 		add_reason(es, "outdated",
 				   job->location == JOB_IN_LEASE
 					   ? "The job was replaced by a newer one and will not be retried."
-					   : "The job is outdated. To retry it anyway, pass its ID to redrive().");
+					   : "The job is outdated, so it is retried only if you select it by its ID.");
 	if (error && job->outcome != OUTCOME_COMPLETED)
 		add_reason(es, "last_error", "Last error: %.*s", utf8_clip_chars(error, MAX_ERROR_CHARS),
 				   error);
@@ -843,6 +844,7 @@ explain_job_internal(int64 job_id, ReasonList *list)
 	grouped = load_group_info(&es, group);
 	describe_state(&es, grouped ? group : NULL);
 	describe_signal_wait(&es);
+	explain_workflow(&es.list, es.job, es.snapshot);
 	describe_details(&es);
 	if (es.job->location == JOB_IN_LEASE)
 		describe_active_job_lock(&es);

@@ -86,7 +86,8 @@ Arguments:
 - max_jobs: Maximum number of jobs, 1 to 1,000,000. Use it to retry a large number gradually.
   Default: no limit.
 - keep_steps: Pass false to restart workflows from the beginning. This discards their steps, their
-  waits and the signals those waits consumed.
+  waits and the signals those waits consumed. They forget their finished children, and the dead ones
+  become outdated.
 
 Each job keeps its ID and failure history, gets a full set of attempts, and has its crash count
 reset. It no longer expires, even if it was enqueued with expires_in. The jobq_origin header records

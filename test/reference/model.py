@@ -1133,6 +1133,7 @@ class Model:
             if not keep_steps:
                 job.steps, job.waits, job.awaits = {}, {}, []
                 job.signals = [signal for signal in job.signals if not signal.read]
+                self.discard_children(job)
             job.outdated, job.used_attempts, job.crashes, job.expires = False, 0, 0, inf
             job.is_callback, job.deaths = False, set()
             self.let_wait(job, self.now)
@@ -1140,6 +1141,15 @@ class Model:
                 self.ask_for_place(job)
             count += 1
         return count
+
+    def discard_children(self, job):
+        """Forgets the children of a job that starts over, and outdates the dead ones (rule 20)."""
+        for child in [self.jobs[i] for i in job.members if self.jobs[i].parent == job.id]:
+            if self.state(child) == "dead" and not child.outdated:
+                self.outdate(child)
+            if not self.leads_to_live_job(child.id):
+                job.members.remove(child.id)
+                job.named.discard(child.id)
 
     def unblock_group(self, queue, group_key, head="retry"):
         line = self.line((queue, group_key))

@@ -171,39 +171,67 @@ FROM jobq.explain_queue($1::jsonb ->> 'queue') r
 WHERE r.kind NOT IN ('counts', 'last_dequeue')
 
 --- timeline any
--- The libraries save a child call as the step jobq.children:NAME, and a handled failure as
--- jobq.failed:STEP, whose result is a message, an object with one, or an array of the unsuccessful
--- children. A failed child call has both steps, and we return only the failure.
+-- The libraries save a child call as the step jobq.children:NAME, whose result lists the children.
+-- They save a handled failure as jobq.failed:STEP, whose result is a message, an object with one,
+-- or an array of the unsuccessful children. A failed child call can have both steps, and we return
+-- only the failure. Any other failed step is named on the last line of its attempt's error.
 WITH part AS (
 	SELECT *, kind = 'step' AND starts_with(name, 'jobq.failed:') AS failed
 	FROM jobq._timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
+), call AS (
+	SELECT p.ordinality, bool_or(m.state = 'waiting') AS waiting,
+		jsonb_agg(jsonb_build_object('id', m.job_id, 'state', m.state, 'error', left(m.error, 600))
+			ORDER BY m.job_id) FILTER (WHERE m.state NOT IN ('waiting', 'completed')) AS failures
+	FROM part p
+		CROSS JOIN jsonb_path_query(p.result, '$[*]') child
+		JOIN jobq.members(($1::jsonb ->> 'job_id')::bigint, 0, 10000) m
+			ON to_jsonb(m.job_id) = child
+	WHERE p.kind = 'step' AND starts_with(p.name, 'jobq.children:')
+	GROUP BY 1
+), entry AS (
+	SELECT p.kind, p.attempt, p.started_at, p.finished_at, p.worker, p.name,
+		CASE WHEN c.waiting THEN 'started' WHEN p.failed OR c.failures IS NOT NULL THEN 'failed'
+			ELSE p.state END AS state,
+		p.error, CASE WHEN c.waiting THEN p.result ELSE coalesce(c.failures, p.result) END AS result,
+		p.ordinality::numeric AS place
+	FROM part p
+		LEFT JOIN call c USING (ordinality)
+	UNION ALL
+	SELECT 'step', a.attempt, greatest(a.started_at, before.finished_at), a.finished_at, NULL,
+		step.name, 'failed', NULL, NULL, before.ordinality + 0.5
+	FROM part a, substring(a.error FROM '\nFailed step: ([^\n]+)$') step (name),
+		LATERAL (
+			SELECT max(p.ordinality) AS ordinality,
+				max(p.finished_at) FILTER (WHERE p.kind <> 'attempt') AS finished_at
+			FROM part p WHERE p.finished_at <= a.finished_at) before
+	WHERE step.name IS NOT NULL
 )
-SELECT t.kind, t.attempt, t.started_at, t.finished_at, t.worker,
-	EXISTS (SELECT FROM part WHERE failed) AS job_has_saved_failure,
-	CASE t.kind WHEN 'step' THEN regexp_replace(t.name, '^(jobq[.]failed:)?(jobq[.]children:)?', '')
-		ELSE t.name END AS name,
-	CASE WHEN t.failed THEN 'failed' ELSE t.state END AS state,
+SELECT t.kind, t.attempt, t.started_at, t.finished_at, t.worker, t.state,
+	CASE WHEN t.kind <> 'step' THEN t.name WHEN t.name = 'jobq.checkpoint' THEN 'checkpoint'
+		ELSE regexp_replace(t.name, '^(jobq[.]failed:)?(jobq[.]children:)?', '') END AS name,
 	CASE WHEN s.shown THEN t.error END AS error,
-	CASE WHEN s.shown AND t.failed THEN left(CASE jsonb_typeof(t.result)
+	CASE WHEN s.shown AND t.state = 'failed' THEN left(CASE jsonb_typeof(t.result)
 		WHEN 'array' THEN (
 			SELECT string_agg(concat('job ', c ->> 'id', ' (', c ->> 'state', ')',
 				': ' || split_part(c ->> 'error', E'\n', 1)), E'\n')
 			FROM jsonb_array_elements(t.result) c)
 		WHEN 'object' THEN t.result ->> 'message'
 		ELSE t.result #>> '{}' END, 600) END AS message,
-	CASE WHEN s.shown AND NOT t.failed THEN left(nullif(t.result, 'null')::text, 120) END AS result
+	CASE WHEN s.shown AND t.state <> 'failed'
+		THEN left(nullif(t.result, 'null')::text, 120) END AS result
 FROM (
-		SELECT * FROM part
+		SELECT * FROM entry
 		WHERE kind <> 'step' OR 'jobq.failed:' || name NOT IN (SELECT name FROM part WHERE failed)
-		ORDER BY ordinality DESC
+		ORDER BY place DESC
 		LIMIT 200
 	) t,
 	(SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
-ORDER BY t.ordinality
+ORDER BY t.place
 
 --- children any
 -- Summarize the first 10,000 children by name, state and queue. Only a sample from each state is
--- looked up with jobq.job(). "ends" is a histogram of finish times, with about 100 buckets.
+-- looked up with jobq.job(). members() still reports a dead member as dead once it has been deleted.
+-- "ends" is a histogram of finish times, with about 100 buckets.
 WITH child AS MATERIALIZED (
 	SELECT m.job_id, m.name, m.state, extract(epoch FROM m.finished_at)::float8 AS finished_at,
 		row_number() OVER (PARTITION BY m.state ORDER BY m.job_id) AS n
@@ -213,7 +241,9 @@ WITH child AS MATERIALIZED (
 	FROM child c, jobq.job(c.job_id) j
 	WHERE c.n <= CASE WHEN c.state IN ('waiting', 'dead') THEN 150 ELSE 1 END
 ), part AS (
-	SELECT c.name, CASE c.state WHEN 'waiting' THEN coalesce(k.state, c.state)
+	SELECT c.name, CASE WHEN c.state = 'waiting' THEN coalesce(k.state, c.state)
+		WHEN c.state = 'dead' AND c.n <= 150 AND c.finished_at IS NOT NULL AND k.job_id IS NULL
+			THEN 'deleted'
 		ELSE c.state END AS state,
 		k.queue, count(*) AS jobs, min(k.enqueued_at) AS enqueued_at,
 		max(c.finished_at) AS finished_at,

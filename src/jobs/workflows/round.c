@@ -1,7 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * round.c
- *		Ends a job's round for continue_as_new() (rule 25 of the specification).
+ *		Lets a job start over: in its next round (rule 25 of the specification), or after a redrive
+ *		that discards its steps (rule 20).
  *
  * A job can have any number of rounds, so we delete every row that a round adds, unless something
  * else limits how many there are: the log has a size limit, unread signals have a count limit, and
@@ -14,6 +15,7 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 
+#include "jobs/cancel.h"
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/round.h"
 #include "jobs/workflows/signal.h"
@@ -48,11 +50,11 @@ leads_to_live_job(StoreTable *job, Snapshot snapshot, TupleTableSlot *row)
 }
 
 /*
- * Forget a job's dependencies, and the children and members that have ended. The scheduler then
- * deletes their outcomes. If it has a row locked, we leave that row to the next round.
+ * Forget a job's children that have ended and, unless only_children is set, its other members and
+ * dependencies. The scheduler then deletes their outcomes. We skip any row that it has locked.
  */
 static void
-forget_members(int64 job_id)
+forget_members(int64 job_id, bool only_children)
 {
 	StoreTable *member = store_open(TABLE_MEMBER);
 	StoreTable *job = store_open_read(TABLE_JOB);
@@ -64,7 +66,8 @@ forget_members(int64 job_id)
 	snapshot = store_get_snapshot();
 	store_members_scan(&scan, member, snapshot, job_id, 0);
 	while (store_scan_next(&scan))
-		if (!leads_to_live_job(job, snapshot, scan.slot))
+		if ((!only_children || slot_bool(scan.slot, Anum_member_child)) &&
+			!leads_to_live_job(job, snapshot, scan.slot))
 			(void) store_try_delete(member, &scan.slot->tts_tid, snapshot);
 	store_scan_end(&scan);
 	store_release_snapshot(snapshot);
@@ -87,6 +90,50 @@ round_advance(StoreTable *table, TupleTableSlot *job, const NextRound *next)
 	store_progress_delete(job_id);
 	store_failures_delete(job_id);
 	signals_end_round(job_id);
-	forget_members(job_id);
+	forget_members(job_id, false);
 	CommandCounterIncrement();
+}
+
+/* Mark a job's dead children as outdated, skipping any that are locked. */
+static void
+outdate_dead_children(int64 job_id)
+{
+	StoreTable *member = store_open_read(TABLE_MEMBER);
+	StoreTable *dead = store_open(TABLE_DEAD_LETTER);
+	TupleTableSlot *row = store_create_slot(dead);
+	Snapshot snapshot = store_get_snapshot();
+	StoreScan scan;
+
+	store_members_scan(&scan, member, snapshot, job_id, 0);
+	while (store_scan_next(&scan))
+	{
+		ItemPointerData tid;
+
+		CHECK_FOR_INTERRUPTS();
+		if (!slot_bool(scan.slot, Anum_member_child) ||
+			!store_fetch_by_id(dead, INDEX_DEAD_LETTER_PKEY, snapshot,
+							   DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)), row) ||
+			slot_bool(row, Anum_dead_letter_outdated))
+			continue;
+		tid = row->tts_tid;
+		if (store_lock(dead, &tid, snapshot, row, LockTupleExclusive, false) == TM_Ok)
+			(void) cancel_dead_job(
+				dead, queue_by_id(DatumGetInt32(slot_value(row, Anum_dead_letter_queue_id))), row);
+	}
+	store_scan_end(&scan);
+	store_release_snapshot(snapshot);
+	ExecDropSingleTupleTableSlot(row);
+	store_close(dead);
+	store_close(member);
+}
+
+/*
+ * Discard the children of a job that is redriven without its steps. The job will spawn new ones, so
+ * retrying an old one would do its work twice.
+ */
+void
+round_discard_children(int64 job_id)
+{
+	outdate_dead_children(job_id);
+	forget_members(job_id, true);
 }

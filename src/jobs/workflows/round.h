@@ -14,5 +14,6 @@ typedef struct NextRound
 } NextRound;
 
 extern void round_advance(StoreTable *table, TupleTableSlot *job, const NextRound *next);
+extern void round_discard_children(int64 job_id);
 
 #endif

@@ -8,7 +8,7 @@ import { h } from './dom.js';
 import { retriedMessage } from './fixes.js';
 import { formatCapped, formatList, formatNumber, pluralize, sum } from './format.js';
 import { WAITING } from './jobs.js';
-import { buttonGroup, nameLabel, reasonRow, stateIcon } from './components.js';
+import { buttonGroup, nameLabel, stateIcon } from './components.js';
 
 const UNFINISHED_STATES = ['active', ...WAITING, 'waiting'];
 const STATES = ['completed', ...UNFINISHED_STATES, 'cancelled', 'expired', 'deleted', 'dead'];
@@ -26,54 +26,31 @@ export const countUnfinishedChildren = (children) => countInStates(children, UNF
 // Returns true if the job may have more children than were read.
 export const hasMoreChildren = (children) => sum(children, (c) => c.jobs) >= MAX_CHILDREN;
 
-// Returns a row explaining how many children the job is waiting for, with a button per queue to
-// retry dead children. Returns null if the job isn't waiting for any.
-export function childrenReason(job, children, reasons, hasSavedFailure) {
-	const [live, dead] = [countUnfinishedChildren(children), countInStates(children, ['dead'])];
-	const hasReason = (kind) => reasons.some((r) => r.kind === kind);
-	// Dead children only block a pending job. A suspended job resumes regardless of their outcome.
-	const blockedByDead = job.state === 'pending' && dead > 0 && !hasReason('after_dead');
-	if (!hasReason('dependency') || (live === 0 && !blockedByDead)) return null;
+// Returns a button per queue to retry the dead children, if there are several that still matter.
+// explain_job() reports only the first few, each with a button of its own.
+function retryButtons(children, reasons) {
+	const dead = countInStates(children, ['dead']);
+	if (dead < 2 || !reasons.some((r) => ['dependency', 'dead_child'].includes(r.kind)))
+		return null;
 	const queues = new Map();
 	for (const c of children.filter((one) => one.state === 'dead' && one.queue))
 		for (const { id } of c.dead.filter((child) => !child.outdated))
 			queues.set(c.queue, [...(queues.get(c.queue) ?? []), id]);
-	const more = hasMoreChildren(children);
-	const are = dead === 1 && !more ? 'is' : 'are';
-	const first = blockedByDead
-		? `This job is waiting for ${pluralize(live + dead, 'child job', more)}, ` +
-			`and ${formatCapped(dead, more)} of them ${are} dead.`
-		: `This job is waiting for ${pluralize(live, 'child job', more)}` +
-			`${dead > 0 ? `, and ${formatCapped(dead, more)} more ${are} dead` : ''}.`;
-	const rest = blockedByDead
-		? 'It cannot start until they are retried.'
-		: dead > 0 && 'Unless they are retried, it will continue without their results.';
-	return reasonRow(
-		dead > 0 ? 'warning' : job.state,
-		first,
-		[
-			rest,
-			dead > 0 &&
-				hasSavedFailure &&
-				' A retry does not change a failure that this job has already saved.',
-		],
-		[...queues].map(([queue, job_ids], i) =>
-			buttonGroup(
-				actionButton(
-					(job_ids.length < dead && queues.size === 1
-						? `Retry ${job_ids.length} of ${formatCapped(dead, more)} dead jobs`
-						: `Retry ${pluralize(job_ids.length, 'dead job')}`) +
-						`${queues.size > 1 ? ` in ${queue}` : ''}`,
-					{
-						call: 'redrive',
-						queue,
-						values: { queue, job_ids },
-						done: retriedMessage,
-						icon: 'retry',
-						style: i === 0 ? 'primary' : '',
-					},
-				),
-			),
+	const label = (queue, n) =>
+		queues.size > 1
+			? `Retry ${pluralize(n, 'dead job')} in ${queue}`
+			: n < dead
+				? `Retry ${n} of ${formatCapped(dead, hasMoreChildren(children))} dead jobs`
+				: `Retry ${pluralize(n, 'dead job')}`;
+	return buttonGroup(
+		[...queues].map(([queue, job_ids]) =>
+			actionButton(label(queue, job_ids.length), {
+				call: 'redrive',
+				queue,
+				values: { queue, job_ids },
+				done: retriedMessage,
+				icon: 'retry',
+			}),
 		),
 	);
 }
@@ -97,7 +74,7 @@ function progressBar(counts, label) {
 	);
 }
 
-export function childPanel(children) {
+export function childPanel(job, { children, reasons }) {
 	if (children.length === 0) return null;
 	const all = sum(children, (c) => c.jobs);
 	const total = `${hasMoreChildren(children) ? 'the first ' : ''}${formatNumber(all)}`;
@@ -122,13 +99,12 @@ export function childPanel(children) {
 		h(
 			'header',
 			null,
-			h('h2', null, 'Child jobs'),
+			h('h2', null, reasons.some((r) => r.kind === 'batch') ? 'Batch members' : 'Child jobs'),
 			h(
 				'p',
 				null,
 				formatList(names),
-				queues.length > 0 &&
-					(children.every((c) => c.queue) ? ' in ' : ' including jobs in '),
+				queues.length > 0 && ' in ',
 				queues
 					.slice(0, 3)
 					.map((queue, i) => [i > 0 && ', ', nameLabel(queue, queueUrl(queue))]),
@@ -157,6 +133,7 @@ export function childPanel(children) {
 					),
 				),
 			),
+			retryButtons(children, reasons),
 		),
 	];
 }

@@ -112,7 +112,7 @@ function arrow({ from, to, points, member }, boxes) {
 	];
 }
 
-// Centers a new graph on the current job. Refreshes reuse the element and keep its scroll position.
+// Centers a new graph on a node. Refreshes reuse the element and keep its scroll position.
 function centerOnce({ x, y }, top) {
 	const view = document.querySelector('.graph');
 	if (!view || centered.has(view)) return;
@@ -131,7 +131,13 @@ export function graphPanel(job, jobs) {
 			{ heading },
 			emptyState('notice', 'The graph failed to load.', 'Reload the page.'),
 		);
-	queueMicrotask(() => centerOnce(layout.boxes.get(job.id), layout.top));
+	// A phone has room for only one column, so start at a dead job that this one is waiting for.
+	const { dependencies, members } = jobs.find((one) => one.id === job.id);
+	const dead = jobs.find(
+		(one) => one.state === 'dead' && [...dependencies, ...members].includes(one.id),
+	);
+	const focus = dead && matchMedia('(max-width: 640px)').matches ? dead : job;
+	queueMicrotask(() => centerOnce(layout.boxes.get(focus.id), layout.top));
 	return panel(
 		{
 			heading,

@@ -3,7 +3,7 @@
 import { copyButton } from './actions.js';
 import { queueUrl } from './urls.js';
 import { fetchIfAllowed, fetchRows, session } from './api.js';
-import { childPanel, childrenReason } from './children.js';
+import { childPanel } from './children.js';
 import { h } from './dom.js';
 import { fixButton, fixCommand, parseJobIds, skipButton } from './fixes.js';
 import {
@@ -18,7 +18,7 @@ import {
 } from './format.js';
 import { loadLayout } from './graph-layout.js';
 import { graphPanel, hasGraph } from './graph.js';
-import { hasSavedFailure, jobButtons, savedFailureRow } from './job-actions.js';
+import { jobButtons } from './job-actions.js';
 import {
 	badge,
 	breadcrumb,
@@ -44,7 +44,10 @@ const SHOWN_ELSEWHERE = [
 	'counts',
 	'last_dequeue',
 	'dependencies',
+	'batch',
 ];
+// Kinds that get a row of their own even if they have no fix.
+const WARNINGS = ['indirect_dependency', 'stuck', 'saved_failure', 'dead_child', 'dead_children'];
 const ENDPOINTS = {
 	job: 'job',
 	reasons: 'explain_job',
@@ -78,35 +81,24 @@ const ellipsis = (row, column, limit) => ([...row.unmasked[column]].length === l
 
 // Renders the explain_job() output. The first row combines the job's state with the informational
 // messages, and each actionable message gets a row of its own.
-function explanationRows(job, { reasons, children, timeline }) {
-	const childSummary = childrenReason(job, children, reasons, hasSavedFailure(timeline));
+function explanationRows(job, { reasons }) {
 	const targetsThisJob = (r) =>
 		['redrive', 'run_now'].includes(r.fix_function) &&
 		parseJobIds(r.fix_arguments).join() === job.id;
-	// Hide messages that the child summary already covers. It doesn't cover dead dependencies that
-	// aren't children, or dead children that weren't sampled.
-	const deadChildren = children.flatMap((c) => c.dead ?? []).map((child) => child.id);
-	const isSummarized = (r) =>
-		['dependency', 'stuck'].includes(r.kind) &&
-		(r.fix_function !== 'redrive' || deadChildren.includes(parseJobIds(r.fix_arguments)[0]));
-	const [first, ...rest] = reasons.filter(
-		(r) => !SHOWN_ELSEWHERE.includes(r.kind) && !(childSummary && isSummarized(r)),
-	);
+	const [first, ...rest] = reasons.filter((r) => !SHOWN_ELSEWHERE.includes(r.kind));
 	const fixes = rest.filter(
-		(r) =>
-			r.command || r.kind === 'indirect_dependency' || (r.fix_function && !targetsThisJob(r)),
+		(r) => r.command || WARNINGS.includes(r.kind) || (r.fix_function && !targetsThisJob(r)),
 	);
 	const facts = rest.filter(
 		(r) => !fixes.includes(r) && !(targetsThisJob(r) && r.kind === 'dead'),
 	);
 	return [
-		childSummary ||
-			(first &&
-				reasonRow(
-					job.state,
-					renderMessage(first.message),
-					facts.map((r) => [renderMessage(r.message), ' ']),
-				)),
+		first &&
+			reasonRow(
+				job.state,
+				renderMessage(first.message),
+				facts.map((r) => [renderMessage(r.message), ' ']),
+			),
 		fixes.map((r, i) =>
 			reasonRow(
 				'warning',
@@ -115,7 +107,7 @@ function explanationRows(job, { reasons, children, timeline }) {
 				buttonGroup(
 					fixButton(
 						{ ...r, queue: r.queue ?? job.queue, key: job.group_key, job_id: job.id },
-						i === 0 && !childSummary ? 'primary' : '',
+						i === 0 ? 'primary' : '',
 					),
 					r.fix_function === 'unblock_group' && skipButton(job.queue, job.group_key),
 				),
@@ -201,7 +193,7 @@ function stepResult(job, part) {
 	const [label, text] = part.message
 		? [stateLabel('dead', `${part.name} failed`), part.message + ellipsis(part, 'message', 600)]
 		: [
-				stateLabel(part.kind === 'step' ? 'completed' : 'suspended', part.name),
+				stateLabel(part.state === 'completed' ? 'completed' : 'suspended', part.name),
 				abbreviateIds(part.result + ellipsis(part, 'result', 120)),
 			];
 	return h('li', null, label, code(withRevealButtons(text, job)));
@@ -338,7 +330,6 @@ export default {
 			at,
 			job: [job],
 			timeline,
-			children,
 			graph,
 			log,
 		} = data;
@@ -376,8 +367,7 @@ export default {
 						'section',
 						{ class: 'panel', 'data-key': 'why' },
 						explanationRows(job, data),
-						savedFailureRow(job, data),
-						childPanel(children),
+						childPanel(job, data),
 					),
 					graphPanel(job, graph),
 					timelinePanel(job, data),

@@ -193,7 +193,7 @@ const followsStep = (part, parts) =>
 function stepOrWaitRow(axis, part, parts) {
 	const { kind, name, state, from, to, finished_at, result, message } = part;
 	const wait = kind !== 'step';
-	const tone = state === 'failed' ? 'dead' : 'completed';
+	const tone = { failed: 'dead', started: 'suspended' }[state] ?? 'completed';
 	const offset =
 		to - from < SIMULTANEOUS_SECONDS ? faint('unknown') : `+${formatElapsed(to - from)}`;
 	const text = {
@@ -201,6 +201,7 @@ function stepOrWaitRow(axis, part, parts) {
 		timeout: 'timed out',
 		waiting: 'waiting for this signal',
 		kept: 'signal not yet consumed',
+		started: 'its child jobs have not finished',
 		failed: message ? `failed: ${firstLine(message)}` : 'failed',
 	}[state];
 	const within = wait && (!finished_at || labelFits(axis, from, to, text));

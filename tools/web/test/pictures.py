@@ -26,7 +26,7 @@ def take_pictures(page, directory, name):
 
 def maybe_take_pictures(page, name):
     """Like take_pictures(), for tests. Does nothing unless PICTURES names a directory."""
-    if os.environ["PICTURES"]:
+    if os.environ.get("PICTURES"):
         take_pictures(page, os.environ["PICTURES"], name)
 
 

@@ -53,7 +53,7 @@ def step_rows(page):
 
 def test_saved_failures_and_child_calls_have_the_users_names(web, open_page):
     job, token = start_saga(web)
-    steps = ["reserve, completed", "pay/card, failed", "ship, failed", "refund, completed"]
+    steps = ["reserve, completed", "pay/card, failed", "ship, failed", "refund, started"]
     page = open_page(screen=f"job/{job}")
     assert step_rows(page) == steps
     assert "jobq." not in page.text() and "hunter2" not in page.text() and page.count("img") == 0
@@ -69,7 +69,7 @@ def test_saved_failures_and_child_calls_have_the_users_names(web, open_page):
     web.sql("SELECT jobq.redrive('orders')")
     web.sql("SELECT jobq.complete(%s, %s)", *claim(web))
     page.wait_for_text("Completed")
-    assert step_rows(page) == steps and "declined" not in page.text()
+    assert step_rows(page) == [*steps[:3], "refund, completed"] and "declined" not in page.text()
     maybe_take_pictures(page, "saved-failure-completed")
 
 
@@ -88,7 +88,6 @@ def test_retry_replays_a_saved_failure_and_run_again_starts_over(web, open_page,
     web.sql(fail, *lease)
     page = open_page(screen=f"job/{lease[0]}")
     page.wait_for_text(WARNING)
-    assert "“Run again”, which repeats every step" in page.text()
     assert page.accessibility_violations() == []
     maybe_take_pictures(page, f"saved-failure-dead-{group}")
     page.click(retry)
@@ -126,7 +125,8 @@ def test_child_and_bulk_retries_mention_saved_failures(web, open_page):
     refund = "SELECT array_agg(job_id) FROM jobq.jobs WHERE queue = 'parcels' AND state = 'ready'"
     web.sql(f"SELECT jobq.await(%s, %s, ({refund}))", *lease)
     page = open_page(screen=f"job/{lease[0]}")
-    page.wait_for_text("A retry does not change a failure that this job has already saved.")
+    page.wait_for_text("waiting for 1 other job")
+    assert not page.find_all("button", "Retry")  # it would not change the saved failure
     maybe_take_pictures(page, "saved-failure-suspended")
     page.show(web.url, "dead")
     page.wait_for_text("will get the same failure again")

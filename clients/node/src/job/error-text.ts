@@ -89,7 +89,7 @@ function errorParts(thrown: unknown): string[] {
 }
 
 // Formats an error so that the server can store it without truncation. The first line is a summary.
-export function errorText(error: unknown, hint: string | null = null): string {
+export function errorText(error: unknown, notes: string[] = []): string {
 	try {
 		const [first, ...causes] = errorChain(error);
 		const isExplicit = first instanceof Discard || first instanceof RetryIn;
@@ -98,7 +98,7 @@ export function errorText(error: unknown, hint: string | null = null): string {
 		for (const [head, ...rest] of causes.map(errorParts)) {
 			parts.push(`Caused by: ${head}`, ...rest);
 		}
-		return joinTruncated(hint === null ? parts : [...parts, `Hint: ${hint}`]);
+		return joinTruncated([...parts, ...notes]);
 	} catch {
 		return 'the handler threw a value that cannot be converted to a string';
 	}

@@ -28,11 +28,12 @@ export class Failures {
 	fatalError: WorkflowError | null = null; // marks the job dead, whatever the handler does
 	failedFinally = false; // the handler has thrown a failure that a retry would not change
 	errorHint: string | null = null; // shown with the handler's error
+	failedStep: string | null = null; // the step that threw it, unless its failure is saved
 	#calls: FailedCall[] | null = null; // null if there are none
 
 	// The handler's transaction is being retried.
 	restart(): void {
-		this.#calls = this.errorHint = null;
+		this.#calls = this.errorHint = this.failedStep = null;
 		this.failedFinally = false;
 	}
 
@@ -79,13 +80,27 @@ export class Failures {
 	// Returns the error to report for a handler that has thrown this one.
 	errorToReport(thrown: unknown, wasInterrupted: boolean): unknown {
 		if (this.fatalError) return this.fatalError;
+		const own = this.#calls?.find(({ error }) => error === thrown);
+		this.failedStep = own?.step ?? null;
 		// A handler that was kept from going on, perhaps from undoing its work, must be retried.
-		if (this.#calls && (wasInterrupted || failureOf(thrown)?.isHandled)) {
-			if (this.#calls.some(({ error }) => error === thrown)) return thrown;
-			this.errorHint = caughtErrorHint(this.#calls[0]);
-			return this.#calls[0].error;
-		}
-		return this.originalError(thrown);
+		if (!this.#calls || !(wasInterrupted || failureOf(thrown)?.isHandled))
+			return this.originalError(thrown);
+		if (own) return thrown;
+		const [first] = this.#calls;
+		this.errorHint = caughtErrorHint(first);
+		this.failedStep = first.step;
+		const failure = failureOf(first.error);
+		if (failure) failure.isFinal = false;
+		return first.error;
+	}
+
+	// The lines that end the job's error text.
+	get notes(): string[] {
+		const { errorHint, failedStep } = this;
+		return [
+			errorHint && `Hint: ${errorHint}`,
+			failedStep && `Failed step: ${failedStep}`,
+		].filter((line) => line !== null);
 	}
 
 	// Undoes the replacement of an error by StepFailed, now that nothing can act on it.
@@ -93,7 +108,10 @@ export class Failures {
 		const failure = failureOf(thrown);
 		if (!failure?.isFinal) return thrown;
 		this.failedFinally = true;
-		if (!failure.isHandled) this.errorHint = failure.hint ?? null;
+		if (!failure.isHandled) {
+			this.errorHint = failure.hint ?? null;
+			this.failedStep = failure.step ?? this.failedStep;
+		}
 		return failure.original;
 	}
 }

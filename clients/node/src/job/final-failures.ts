@@ -21,6 +21,7 @@ export interface FinalFailure {
 	unsaved: unknown; // the value to save, or null if an earlier run has saved it
 	mayRepeat: boolean; // whether the step runs again if the handler retries it at once
 	isFinal: boolean; // whether the job dies if this error leaves the handler
+	step?: string; // the step's qualified name, unless an earlier run has saved its failure
 	hint?: string; // what to do about the dead job
 	isHandled?: boolean; // the handler has gone on from it, which also makes it final
 }

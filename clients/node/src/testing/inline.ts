@@ -175,7 +175,7 @@ class InlineRunner implements JobWriter {
 		const { retry, retryIn: delay } = planRetry(backoff, run, error, this.#log);
 		const send = (retryIn: SqlValue) =>
 			this.#finish(run, FAIL_SQL, [
-				errorText(error, run.failures.errorHint),
+				errorText(error, run.failures.notes),
 				retryIn,
 				`${retry}`,
 			]);

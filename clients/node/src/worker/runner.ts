@@ -418,7 +418,7 @@ export class JobRunner {
 
 	#reportError(run: JobRun, error: unknown): void {
 		const isExplicit = error instanceof RetryIn || error instanceof Discard;
-		const text = errorText(error, run.failures.errorHint);
+		const text = errorText(error, run.failures.notes);
 		this.#logFailure(run, text, isExplicit ? {} : { err: error });
 		const { backoff } = this.findDefinition(run)!;
 		this.results.fail(run, text, planRetry(backoff, run, error, this.#log));

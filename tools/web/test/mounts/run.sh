@@ -24,6 +24,7 @@ install_npm "$CLIENTS_DIR/mounts-node" $here
 install_venv "$CLIENTS_DIR/mounts-python" $here/requirements.txt
 bash clients/conformance/install.sh node "$JOBQ_TMP/node/jobq-client"
 bash clients/conformance/install.sh python "$JOBQ_TMP/python"
+bash clients/conformance/install.sh go "$JOBQ_TMP/go"
 ln -s "$CLIENTS_DIR"/mounts-python/lib/*/site-packages/* "$JOBQ_TMP/python/site/"
 go build -C clients/go/test -o "$JOBQ_TMP/go-app" "$PWD/$here/app.go"
 

@@ -284,6 +284,7 @@ class HandlerProcess {
 			if (error instanceof WorkflowError) lifecycle.failures.fatalError ??= error;
 			lifecycle.failures.failedFinally = message.failedFinally;
 			lifecycle.failures.errorHint = message.errorHint;
+			lifecycle.failures.failedStep = message.failedStep;
 			this.#pendingRun?.reject(error);
 		} else {
 			const { call, args, callId } = message;

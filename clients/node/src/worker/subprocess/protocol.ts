@@ -45,7 +45,7 @@ export interface RunMessage extends ProcessSettings {
 // The result is null if the handler returned undefined.
 export type HandlerOutcome =
 	| { result: SerializedResult | null }
-	| ({ error: SerializedError } & Pick<Failures, 'failedFinally' | 'errorHint'>);
+	| ({ error: SerializedError } & Pick<Failures, 'failedFinally' | 'errorHint' | 'failedStep'>);
 
 export type WorkerMessage =
 	| RunMessage

@@ -6,6 +6,7 @@ import itertools
 import os
 import re
 import traceback
+from collections.abc import Sequence
 
 from ..errors import Discard, RetryIn
 from .error_summary import prepend_summary
@@ -21,7 +22,7 @@ MAX_CHAINED_ERRORS = 10  # maximum number of exceptions to include from a chain 
 TRUNCATION_MARKER = b" [...] "
 
 
-def error_text(error: BaseException, hint: str | None = None) -> str:
+def error_text(error: BaseException, notes: Sequence[str] = ()) -> str:
     """Formats an error to fit the server's size limit, with a summary on the first line."""
     if isinstance(error, RetryIn | Discard):
         parts = prepend_summary(error_message(error), root_causes(error))
@@ -32,7 +33,7 @@ def error_text(error: BaseException, hint: str | None = None) -> str:
         parts.append(format_stack(error))
     for cause in _error_chain(error)[1:]:
         parts += [f"Caused by: {format_headline(cause)}", format_stack(cause)]
-    return join_truncated(parts if hint is None else [*parts, f"Hint: {hint}"])
+    return join_truncated([*parts, *notes])
 
 
 def root_causes(error: BaseException) -> list[str]:

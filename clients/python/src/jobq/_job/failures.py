@@ -33,17 +33,19 @@ class FailedCall(NamedTuple):
 class Failures:
     """Change `calls` only under the lifecycle's lock."""
 
-    __slots__ = ("calls", "error_hint", "failed_finally", "fatal_error")
+    __slots__ = ("calls", "error_hint", "failed_finally", "failed_step", "fatal_error")
 
     def __init__(self) -> None:
         self.fatal_error: BaseException | None = None  # marks the job dead, even if it is caught
         self.failed_finally = False  # the handler has raised a failure that no retry would change
         self.error_hint: str | None = None  # shown with the handler's error
+        self.failed_step: str | None = None  # the step that raised it, unless its failure is saved
         self.calls: tuple[FailedCall, ...] = ()
 
     def restart(self) -> None:
         """The handler's transaction is being retried."""
         self.calls, self.error_hint, self.failed_finally = (), None, False
+        self.failed_step = None
 
     def has_failed_call_in(self, step: Scope) -> bool:
         return any(step in enclosing_scopes(call.caller) for call in self.calls)
@@ -94,9 +96,10 @@ class Failures:
         if self.fatal_error is not None:
             return self.fatal_error
         error, calls = self.unwrap(raised), self.calls
+        self.failed_step = next((call.step for call in calls if call.error is error), None)
         # A handler that was kept from going on, perhaps from undoing its work, must be retried.
         if calls and (was_interrupted or is_handled(error)) and not self._is_failed_call(error):
-            self.error_hint = calls[0].hint()
+            self.error_hint, self.failed_step = calls[0].hint(), calls[0].step
             if (failure := failure_of(calls[0].error)) is not None:
                 failure.is_final = False
             return calls[0].error
@@ -109,5 +112,11 @@ class Failures:
             return error
         self.failed_finally = True
         if not failure.is_handled:
-            self.error_hint = failure.hint
+            self.error_hint, self.failed_step = failure.hint, failure.step or self.failed_step
         return error if failure.original is None else failure.original
+
+    @property
+    def notes(self) -> list[str]:
+        """The lines that end the job's error text."""
+        notes = {"Hint": self.error_hint, "Failed step": self.failed_step}
+        return [f"{label}: {text}" for label, text in notes.items() if text is not None]

@@ -31,6 +31,7 @@ class FinalFailure:
     may_repeat: bool  # whether the step runs again if the handler retries it at once
     is_final: bool  # whether the job dies if this error leaves the handler
     hint: str | None = None  # what to do about the dead job
+    step: str | None = None  # the step's qualified name, unless an earlier run saved its failure
     is_handled: bool = False  # the handler has gone on from it, which also makes it final
 
 

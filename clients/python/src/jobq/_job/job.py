@@ -468,9 +468,10 @@ class Job:
     ) -> Exception:
         """Returns the StepFailed for a failure, given the `value` under which it is saved."""
         if (nested := failure_of(original)) is not None:
-            original = nested.original or original
+            original = original if nested.original is None else nested.original
         may_repeat = self._run.scopes.may_repeat_step and not is_last_start
         failure = FinalFailure(original, None if is_saved else value, may_repeat, is_final=True)
+        failure.step = None if is_saved else name
         return self._run.add_failure(name, from_saved_failure(local_name, value), failure)
 
     @property

@@ -414,7 +414,7 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
 
 def _failure_outcome(run: JobRun, error: BaseException, text: str | None = None) -> Fail:
     hint = run.failures.error_hint if text is None else None
-    text = text or run.definition.format_error(error) or error_text(error, hint)
+    text = text or run.definition.format_error(error) or error_text(error, run.failures.notes)
     run.log_after_outcome(
         logging.WARNING,
         "failed on attempt %d of %d: %s%s",
