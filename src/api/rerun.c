@@ -13,6 +13,7 @@
 #include "executor/executor.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
+#include "utils/snapmgr.h"
 
 #include "api/enqueue.h"
 #include "api/enqueue_template.h"
@@ -166,4 +167,25 @@ jobq_rerun(PG_FUNCTION_ARGS)
 	new_id = enqueue_one(call, "rerun", false, NULL);
 	store_finished_close(&lookup);
 	return new_id;
+}
+
+/* _can_rerun(job_id): return true if rerun() would accept the job, provided it has a payload. */
+PG_FUNCTION_INFO_V1(jobq_can_rerun);
+Datum
+jobq_can_rerun(PG_FUNCTION_ARGS)
+{
+	FinishedJobLookup lookup = {0};
+	JobOutcome outcome;
+	QueueInfo *queue;
+	bool accepted;
+
+	(void) check_call_allowed("_can_rerun", CALL_READS);
+	outcome = store_finished_find(&lookup, GetActiveSnapshot(), PG_GETARG_INT64(0));
+	queue =
+		outcome == OUTCOME_NONE || outcome == OUTCOME_DEAD ? NULL : queue_by_id(lookup.queue_id);
+	accepted = queue != NULL &&
+			   privileges_held_on_job(queue, PRIVILEGES_TO_READ, lookup.enqueued_by) &&
+			   !slot_bool(lookup.row, Anum_history_dependent);
+	store_finished_close(&lookup);
+	PG_RETURN_BOOL(accepted);
 }

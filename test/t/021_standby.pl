@@ -80,7 +80,7 @@ for my $view (qw(queues jobs dependencies groups workers dead_letters))
 my %reads =
   map { $_ => 1 }
   qw(clock events explain_queue metric_values metrics problems _problems queue_counts _queue_flow
-  _interrupt_wait _is_running), split /\n/, $first->safe_psql(
+  _interrupt_wait _is_running _require _require_unchanged), split /\n/, $first->safe_psql(
 	'postgres', q{SELECT proname FROM pg_proc
 		WHERE pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND provolatile <> 'v'});
 # set_shard() would fail for a different reason: the database already has jobs.

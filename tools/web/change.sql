@@ -1,9 +1,13 @@
 -- The dashboard's write statements. Each starts with a "--- NAME PRIVILEGE" header, where PRIVILEGE
 -- is the queue privilege it requires, or "grant" if it requires a GRANT on the function. $1 is the
 -- request body, a JSON object of named arguments. This file is not loaded with --read-only.
+--
+-- A request about one job, group or queue can say what the user saw, in "seen". If that no longer
+-- holds, or a statement for one job cannot do all that was asked, it fails and changes nothing.
 
 --- pause_queue manage
 SELECT jobq.pause_queue($1::jsonb ->> 'queue', nullif($1::jsonb ->> 'reason', ''))::text AS result
+WHERE jobq._require_unchanged($1::jsonb)
 
 --- resume_queue manage
 SELECT jobq.resume_queue($1::jsonb ->> 'queue')::text AS result
@@ -23,20 +27,19 @@ SELECT jobq.alter_queue($1::jsonb ->> 'queue',
 		SELECT e FROM jsonb_array_elements_text($1::jsonb -> 'events') e) END,
 	reset => ARRAY(SELECT s FROM unnest('{concurrency,rate_limit,rate_interval}'::text[]) s
 		WHERE $1::jsonb ->> s = ''))::text AS result
+WHERE jobq._require_unchanged($1::jsonb)
 
 --- start_handlers grant
 SELECT jobq.start_handlers()::text AS result WHERE $1::jsonb IS NOT NULL
 
 --- redrive manage
--- Skip outdated jobs unless the request sets "outdated", which only the job detail page does.
+-- Skip outdated jobs, which only retry_job accepts.
 SELECT jobq.redrive($1::jsonb ->> 'queue',
 	CASE WHEN $1::jsonb ? 'job_ids' THEN ARRAY(
 		SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-		WHERE $1::jsonb ->> 'outdated' = 'true'
-			OR NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated))
+		WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated))
 		ELSE '[0:0]={0}' END,
 	max_jobs => coalesce(($1::jsonb ->> 'max_jobs')::int, 1000),
-	keep_steps => coalesce(($1::jsonb ->> 'keep_steps')::boolean, true),
 	error_kind => CASE WHEN NOT $1::jsonb ? 'error_kind' THEN '@any'
 		WHEN current_setting('jobq_web.payloads') = 'shown'
 			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$'
@@ -46,15 +49,39 @@ SELECT jobq.redrive($1::jsonb ->> 'queue',
 			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind') END)
 	AS result
 
+--- retry_job manage
+-- If the request has a payload, save it first.
+SELECT jobq._require(jobq.redrive($1::jsonb ->> 'queue', ARRAY[j.id],
+		keep_steps => coalesce(($1::jsonb ->> 'keep_steps')::boolean, true)) = 1,
+	format('job %s is locked, or another job is using its unique key', j.id)) AS result
+FROM (
+		SELECT i.id, CASE WHEN $1::jsonb ? 'payload'
+			THEN jobq.alter_job(i.id, ($1::jsonb ->> 'payload')::jsonb)::text END AS saved
+		FROM (SELECT ($1::jsonb ->> 'job_id')::bigint) i (id)
+		WHERE jobq._require_unchanged($1::jsonb)
+		OFFSET 0
+	) j
+
 --- unblock_group manage
-SELECT jobq.unblock_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
-	coalesce($1::jsonb ->> 'head', 'retry'))::text AS result
+-- Returns true if the group is also paused.
+SELECT EXISTS (SELECT FROM jobq.groups g
+		WHERE g.queue = $1::jsonb ->> 'queue' AND g.group_key = $1::jsonb ->> 'group_key'
+			AND g.blocked_reason LIKE '%paused') AS result,
+	jobq.unblock_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
+		coalesce($1::jsonb ->> 'head', 'retry'))
+WHERE jobq._require_unchanged($1::jsonb)
 
 --- pause_group manage
 SELECT jobq.pause_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key')::text AS result
+WHERE jobq._require_unchanged($1::jsonb)
 
 --- resume_group manage
-SELECT jobq.resume_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key')::text AS result
+-- Returns true if the group is also blocked by a dead job.
+SELECT EXISTS (SELECT FROM jobq.groups g
+		WHERE g.queue = $1::jsonb ->> 'queue' AND g.group_key = $1::jsonb ->> 'group_key'
+			AND g.blocked_reason LIKE 'dead job%') AS result,
+	jobq.resume_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key')
+WHERE jobq._require_unchanged($1::jsonb)
 
 --- alter_group manage
 SELECT jobq.alter_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
@@ -64,10 +91,15 @@ SELECT jobq.alter_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
 	rate_interval => nullif($1::jsonb ->> 'rate_interval', '')::interval,
 	reset => ARRAY(SELECT s FROM unnest('{weight,concurrency,rate_limit,rate_interval}'::text[]) s
 		WHERE $1::jsonb ->> s = ''))::text AS result
+WHERE jobq._require_unchanged($1::jsonb)
 
 --- signal own
 SELECT jobq.signal(($1::jsonb ->> 'job_id')::bigint, $1::jsonb ->> 'name',
 	nullif($1::jsonb ->> 'payload', '')::jsonb) AS result
+WHERE jobq._require(EXISTS (SELECT FROM jobq.signals s
+		WHERE s.job_id = (SELECT ($1::jsonb ->> 'job_id')::bigint) AND s.name = $1::jsonb ->> 'name'
+			AND s.status = 'waiting'),
+	format('job %s is no longer waiting for this signal', $1::jsonb ->> 'job_id'))
 
 --- drain_worker grant
 -- "worker" is a name or an array of names, as in undrain_worker.
@@ -86,6 +118,7 @@ SELECT jobq.enqueue($1::jsonb ->> 'queue', coalesce($1::jsonb ->> 'payload', '{}
 --- rerun enqueue
 SELECT jobq.rerun(($1::jsonb ->> 'job_id')::bigint,
 	($1::jsonb ->> 'payload')::jsonb)::text AS result
+WHERE jobq._require_unchanged($1::jsonb)
 
 --- close_batch enqueue
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result
@@ -98,6 +131,13 @@ SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 	WHERE j.state <> 'dead' AND (j.state <> 'suspended' OR 0 = (
 		SELECT count(*) FROM jobq.signals s WHERE s.job_id = j.job_id AND s.status = 'waiting'))))
 WHERE status IN ('ok', 'replayed')
+
+--- run_job_now manage
+SELECT r.status AS result
+FROM jobq.run_now(CASE WHEN jobq._require_unchanged($1::jsonb)
+	THEN ARRAY[($1::jsonb ->> 'job_id')::bigint] END) r
+WHERE jobq._require(r.status IN ('ok', 'pending', 'replayed'),
+	format('job %s is locked or has just changed', r.job_id))
 
 --- retry_jobs manage
 -- Retry only the jobs that are still dead or awaiting a retry, and are in one of the given states.
@@ -114,6 +154,19 @@ WHERE CASE WHEN NOT $1::jsonb ? 'states'
 		OR $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)
 	THEN jobq.cancel(i::bigint) IN ('cancelled', 'active') END
 
+--- cancel_job own
+-- The job may die while cancel() waits for its lock. Roll back then, or we would unblock its group.
+SELECT status AS result
+FROM jobq.cancel(CASE WHEN jobq._require_unchanged($1::jsonb)
+	THEN ($1::jsonb ->> 'job_id')::bigint END) status
+WHERE jobq._require(status IN ('cancelled', 'active'),
+	format('job %s has just finished', $1::jsonb ->> 'job_id'))
+
+--- delete_job manage
+SELECT jobq._require(r.status = 'ok', format('job %s has just changed', r.job_id)) AS result
+FROM jobq.delete_jobs(CASE WHEN jobq._require_unchanged($1::jsonb)
+	THEN ARRAY[($1::jsonb ->> 'job_id')::bigint] END) r
+
 --- delete_jobs manage
 SELECT count(*) AS result FROM jobq.delete_jobs(ARRAY(
 	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
@@ -125,6 +178,7 @@ WHERE status = 'ok'
 SELECT jobq.alter_job(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload')::jsonb,
 	($1::jsonb ->> 'priority')::int, run_at => ($1::jsonb ->> 'run_at')::timestamptz)::text
 	AS result
+WHERE jobq._require_unchanged($1::jsonb)
 
 --- end_leases manage
 SELECT jobq.end_leases($1::jsonb ->> 'worker', $1::jsonb ->> 'queue') AS result

@@ -25,7 +25,8 @@ SELECT current_user AS role,
 	ARRAY(SELECT p.proname FROM pg_proc p
 		WHERE p.pronamespace = to_regnamespace('jobq')
 			AND has_function_privilege(p.oid, 'EXECUTE')
-			AND NOT has_function_privilege('public', p.oid, 'EXECUTE')) AS granted,
+			AND (NOT has_function_privilege('public', p.oid, 'EXECUTE')
+				OR p.proname IN ('drain_worker', 'undrain_worker'))) AS granted,
 	(SELECT e.extversion FROM pg_extension e WHERE e.extname = 'jobq') AS version
 WHERE $1::jsonb IS NOT NULL
 
@@ -145,6 +146,10 @@ SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, 
 	j.max_attempts, j.crashes, j.run_at, j.lease_expires_at, j.worker, j.enqueued_at, j.started_at,
 	j.finished_at, j.deadline_at, j.unique_key, j.expires_at, j.cost, j.outdated, j.round,
 	t.texts[1] AS payload, t.texts[2] AS headers, t.texts[3] AS result,
+	CASE WHEN p.shown THEN hashtext(j.payload::text) END AS payload_hash,
+	jobq._can_rerun(j.job_id) AND (p.shown OR j.payload IS NOT NULL) AS can_rerun,
+	CASE j.state WHEN 'dead' THEN EXISTS (SELECT FROM jobq._timeline(j.job_id) WHERE kind = 'step')
+		ELSE EXISTS (SELECT FROM jobq.steps s WHERE s.job_id = j.job_id) END AS has_steps,
 	CASE WHEN p.shown THEN left(j.progress::text, 1000) END AS progress
 FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 	CROSS JOIN (SELECT current_setting('jobq_web.payloads') = 'shown') p (shown)
@@ -156,6 +161,9 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 
 --- explain_job any
 SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
+	CASE r.fix_function WHEN 'unblock_group' THEN (SELECT g.head_job_id::text FROM jobq.groups g
+		WHERE g.queue = (SELECT r.fix_arguments ->> 'queue')
+			AND g.group_key = (SELECT r.fix_arguments ->> 'group_key')) END AS blocking_job,
 	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'queue' AS queue,
 	CASE WHEN r.fix_function IS NULL THEN r.fix END AS command
 FROM jobq.explain_job(($1::jsonb ->> 'job_id')::bigint) r
@@ -164,6 +172,9 @@ WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_err
 --- explain_queue read
 -- The group_blocked message quotes the dead job's error, so replace it if payloads are hidden.
 SELECT r.kind, r.fix_function, r.fix_arguments::text,
+	CASE r.fix_function WHEN 'unblock_group' THEN (SELECT g.head_job_id::text FROM jobq.groups g
+		WHERE g.queue = (SELECT r.fix_arguments ->> 'queue')
+			AND g.group_key = (SELECT r.fix_arguments ->> 'group_key')) END AS blocking_job,
 	CASE WHEN r.kind = 'group_blocked' AND current_setting('jobq_web.payloads') <> 'shown'
 		THEN 'A group is blocked by a dead job.' ELSE r.message END AS message,
 	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'group_key' AS key
@@ -480,9 +491,10 @@ SELECT (SELECT json_object_agg(p.queue, p.next) FROM page p WHERE p.next IS NOT 
 		WHERE (SELECT r.bulk FROM request r)) AS all_jobs
 
 --- groups read
+-- A group is "retrying" while its first job waits out the backoff after a failure.
 SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked, g.paused,
 	g.head_job_id::text AS head_job_id, g.wait_began_at, g.weight, g.rate_limit, g.rate_interval,
-	g.concurrency, g.active, g.next
+	g.concurrency, g.active, r.retrying, g.next
 FROM (
 		SELECT q.queue
 		FROM (SELECT queue, privileges FROM jobq.queues WHERE queue = $1::jsonb ->> 'queue'
@@ -491,8 +503,10 @@ FROM (
 		WHERE q.privileges && '{read,consume,manage}'
 		ORDER BY q.queue
 	) q
-	CROSS JOIN LATERAL jobq._list_groups(q.queue, $1::jsonb ->> 'state', $1::jsonb ->> 'start_after',
-		$1::jsonb ->> 'begins') g
+	CROSS JOIN LATERAL jobq._list_groups(q.queue, replace($1::jsonb ->> 'state', 'retrying', 'wait'),
+		$1::jsonb ->> 'start_after', $1::jsonb ->> 'begins') g
+	CROSS JOIN LATERAL (SELECT g.state = 'wait' AND jobq._is_retryable(g.head_job_id)) r (retrying)
+WHERE $1::jsonb ->> 'state' IS DISTINCT FROM 'retrying' OR r.retrying OR g.next IS NOT NULL
 LIMIT 200
 
 --- biggest_groups read

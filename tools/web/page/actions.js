@@ -1,6 +1,7 @@
 // Action buttons. Each calls one jobq function, optionally after a confirmation dialog.
 
 import { hasPrivilege, isActionAvailable, requiredPrivileges, sendChange, session } from './api.js';
+import { ignoreRepeats } from './clicks.js';
 import { escapeInvisible, h } from './dom.js';
 import { formatList, formatNumber, pluralize } from './format.js';
 import { code, icon, reasonRow } from './components.js';
@@ -14,9 +15,9 @@ let dialogsOpened = 0;
 // Explanations to show when a function returns 0, false or not_found.
 const JOBS_CHANGED = 'The jobs have changed state or are locked by another transaction.';
 const NO_EFFECT_REASONS = {
-	cancel: 'The jobs have already finished.',
+	cancel: 'The jobs are no longer waiting or active.',
 	close_batch: 'The batch was already closed.',
-	delete_jobs: 'The jobs are active or no longer exist.',
+	delete_jobs: 'The jobs have changed state or no longer exist.',
 	end_leases: 'The worker no longer holds the jobs, or a transaction has locked them.',
 	purge_queue: JOBS_CHANGED,
 	redrive:
@@ -37,7 +38,8 @@ function isAllowed({ call, queue }) {
 
 // Returns a button for an action, or null if the action is unavailable. An action's properties are:
 //
-// - call, values: the function to call and its arguments, as an object or JSON text
+// - call, values: the function to call and its arguments, as an object or JSON text. An action on
+//   one job or group puts what the user saw in values.seen, for jobq._require_unchanged()
 // - queue: the affected queue
 // - done: the success message, or a function that builds it from the result
 // - style: primary, danger or plain
@@ -46,8 +48,8 @@ function isAllowed({ call, queue }) {
 // - confirmLabel, cancelLabel: labels for the dialog's buttons
 // - inputs: the dialog's fields, each with a label, a hint, the argument's name and any other HTML
 //   attributes. Only fields that the user edited are sent
-// - followUp: a second confirm button that makes an additional call, with its own label, call,
-//   values and done
+// - alternatives: other actions that can submit the dialog's fields, each with its own label. One
+//   that has a prompt asks for confirmation first
 // - total: the maximum number of jobs to process, for functions that take max_jobs
 // - perform: an async function that replaces the standard dialog and call. It returns true if the
 //   screen needs a refresh
@@ -55,7 +57,7 @@ export function actionButton(label, action) {
 	if (!isActionAvailable(action.call, action.queue)) return null;
 	// Pause and Resume share a key, so the button keeps focus when it toggles. Other actions get
 	// distinct keys, so a refresh can't turn a hovered or focused button into a different one.
-	const variant = action.values?.head ?? action.inputs?.[0].name;
+	const variant = action.values?.head ?? action.values?.keep_steps ?? action.inputs?.[0].name;
 	const key = [action.call.replace(/^resume/, 'pause'), variant].join(' ');
 	const words = label + (action.style === 'danger' ? '…' : '');
 	return h(
@@ -128,6 +130,8 @@ export function showToast(outcome, failure = '') {
 	}, TOAST_MS);
 }
 
+byId('dismiss').onclick = () => showToast('');
+
 function dialogField({ label, hint, value, ...attributes }) {
 	const common = { spellcheck: 'false', autocomplete: 'off', ...attributes };
 	return h(
@@ -140,21 +144,30 @@ function dialogField({ label, hint, value, ...attributes }) {
 	);
 }
 
+// Shows an action's question and buttons in the dialog, leaving the fields as they are.
+function showQuestion(action) {
+	byId('question-title').textContent = escapeInvisible(action.prompt ?? action.label);
+	byId('question-text').textContent = h('p', null, action.about).textContent;
+	byId('refusal').textContent = '';
+	byId('no').textContent = action.cancelLabel ?? 'Cancel';
+	byId('no').onclick = () => byId('question').close();
+	byId('yes').textContent = escapeInvisible(action.confirmLabel ?? action.label);
+	byId('yes').className = `button ${action.style === 'danger' ? 'danger' : 'primary'}`;
+	while (byId('yes').nextSibling) byId('yes').nextSibling.remove();
+	byId('yes').after(
+		...(action.alternatives ?? []).map((other, i) =>
+			h('button', { class: 'button', value: i }, other.label + (other.prompt ? '…' : '')),
+		),
+	);
+}
+
 // Opens the confirmation dialog. Returns a function that checks whether the dialog is still open
 // for this action.
 export function openDialog(action) {
 	const opened = ++dialogsOpened;
 	const dialog = byId('question');
-	byId('question-title').textContent = escapeInvisible(action.prompt ?? action.label);
-	byId('question-text').textContent = escapeInvisible(action.about || '');
+	showQuestion(action);
 	byId('inputs').replaceChildren(...(action.inputs ?? []).map(dialogField));
-	byId('refusal').textContent = '';
-	byId('no').textContent = action.cancelLabel ?? 'Cancel';
-	byId('no').onclick = () => dialog.close();
-	byId('yes').textContent = escapeInvisible(action.confirmLabel ?? action.label);
-	byId('yes').className = `button ${action.style === 'danger' ? 'danger' : 'primary'}`;
-	byId('also').textContent = action.followUp?.label ?? '';
-	byId('also').hidden = !action.followUp;
 	byId('yes').hidden = byId('yes').disabled = false;
 	byId('progress').hidden = true;
 	dialog.showModal();
@@ -163,30 +176,42 @@ export function openDialog(action) {
 	return () => dialog.open && opened === dialogsOpened;
 }
 
-// Waits for the user to respond to the dialog. Resolves to the edited fields and whether the
-// followUp button was used, or to null if the dialog was dismissed.
+// Waits for the user to respond to the dialog. Resolves to the button that submitted it, or to null
+// if it was dismissed.
 export function waitForConfirmation() {
 	const dialog = byId('question');
 	return new Promise((resolve) => {
 		// The close event is asynchronous, so ignore it if the dialog has since been reopened.
 		dialog.onclose = () => dialog.open || resolve(null);
-		byId('answer').onSubmit = (form, submitter) =>
-			resolve({
-				followUp: submitter === byId('also'),
-				changed: Object.fromEntries(
-					[...form.querySelectorAll('input, textarea')]
-						.filter((field) => field.value !== field.defaultValue)
-						.map((field) => [field.name, field.value]),
-				),
-			});
+		byId('answer').onSubmit = (form, submitter) => resolve(submitter);
 	});
 }
+
+// Resolves to the action or alternative that the user confirms, or to null if there is none.
+async function chooseAction(action) {
+	const button = await waitForConfirmation();
+	const other = button?.value && action.alternatives[button.value];
+	if (!other?.prompt) return other || (button && action);
+	showQuestion({ ...other, cancelLabel: 'Back' });
+	byId('no').onclick = () => byId('answer').onSubmit(null, byId('no'));
+	byId('no').focus();
+	const answer = await waitForConfirmation();
+	if (!answer) return null;
+	showQuestion(action);
+	return answer === byId('yes') ? other : chooseAction(action);
+}
+
+const editedFields = () =>
+	Object.fromEntries(
+		[...byId('inputs').querySelectorAll('input, textarea')]
+			.filter((field) => field.value !== field.defaultValue)
+			.map((field) => [field.name, field.value]),
+	);
 
 // Repeats the call in batches until it reaches action.total, runs out of jobs, or the user closes
 // the dialog. Returns the number of jobs processed.
 async function runInBatches(action, values) {
 	let done = 0;
-	if (!byId('question').open) openDialog(action);
 	byId('yes').hidden = true;
 	byId('no').textContent = 'Stop';
 	Object.assign(byId('progress'), { hidden: false, max: action.total, value: 0 });
@@ -205,20 +230,19 @@ async function runInBatches(action, values) {
 	return done;
 }
 
-// Sends a confirmed action to the server and reports the result.
-async function runAction(action, { changed, followUp }) {
-	const values = action.inputs ? { ...action.values, ...changed } : action.values;
-	const edits = action.inputs?.some((field) => 'value' in field);
-	let result;
-	if (action.total > BATCH_SIZE) result = await runInBatches(action, values);
-	else if (!edits || Object.keys(changed).length > 0)
-		result = await sendChange(
-			action.call,
-			action.total ? { ...values, max_jobs: action.total } : values,
-		);
-	else if (!followUp) return;
-	if (followUp) result = await sendChange(action.followUp.call, action.followUp.values);
-	reportResult(followUp ? action.followUp : action, result);
+// Sends a confirmed action to the server, with any edited fields, and reports the result.
+async function runAction(action, edited) {
+	const values = edited ? { ...action.values, ...edited } : action.values;
+	const isEdit = action.inputs?.some((field) => 'value' in field);
+	if (isEdit && Object.keys(edited).length === 0) return;
+	const result =
+		action.total > BATCH_SIZE
+			? await runInBatches(action, values)
+			: await sendChange(
+					action.call,
+					action.total ? { ...values, max_jobs: action.total } : values,
+				);
+	reportResult(action, result);
 }
 
 // Shows a call's result in a toast, with an error if it had no effect or skipped any jobs.
@@ -251,10 +275,30 @@ export function describeError(error, action) {
 		.join(' ');
 }
 
-// Handles a click on an action button, then calls refresh() to reload the screen. If the server
-// rejects an input, the dialog stays open so that the user can correct it.
-export async function handleAction(action, refresh) {
+// Runs an action once the user has confirmed it. If a dialog with fields cannot be saved, it stays
+// open, so that the user can correct the input, try again or copy it.
+async function confirmAndRun(action) {
+	const isOpen = openDialog(action);
+	for (let chosen; (chosen = await chooseAction(action));) {
+		byId('refusal').textContent = '';
+		try {
+			await runAction(chosen, action.inputs && editedFields());
+		} catch (error) {
+			if (action.inputs && isOpen()) {
+				byId('refusal').textContent = escapeInvisible(describeError(error, chosen));
+				continue;
+			}
+			showToast('', describeError(error, chosen));
+		}
+		break;
+	}
+	if (isOpen()) byId('question').close();
+}
+
+// Handles a click on an action button, then calls refresh() to reload the screen.
+export async function handleAction(action, click, refresh) {
 	showToast('');
+	ignoreRepeats(click);
 	if (!isAllowed(action)) {
 		const privilege = requiredPrivileges[action.call];
 		showToast(
@@ -262,25 +306,13 @@ export async function handleAction(action, refresh) {
 			`You need the ${privilege} privilege on ${action.queue}. ` +
 				`The queue owner can grant it: ${grantStatement(action.queue, privilege)}`,
 		);
-		return;
-	}
-	if (action.perform) {
+	} else if (action.perform) {
 		if (await action.perform()) refresh();
-		return;
+	} else if (action.prompt) {
+		await confirmAndRun(action);
+		refresh();
+	} else {
+		const report = (error) => showToast('', describeError(error, action));
+		ignoreRepeats(click, runAction(action).catch(report).then(refresh));
 	}
-	if (action.prompt) openDialog(action);
-	for (let answer; (answer = action.prompt ? await waitForConfirmation() : {});) {
-		try {
-			await runAction(action, answer);
-		} catch (error) {
-			if (action.inputs && byId('question').open && [400, 409].includes(error.status)) {
-				byId('refusal').textContent = escapeInvisible(describeError(error, action));
-				continue;
-			}
-			showToast('', describeError(error, action));
-		}
-		break;
-	}
-	byId('question').close();
-	refresh();
 }

@@ -293,7 +293,7 @@ document.addEventListener('click', (event) => {
 		action(refresh);
 		draw();
 	} else if (action) {
-		handleAction(action, refresh);
+		handleAction(action, event, refresh);
 	}
 });
 

@@ -23,8 +23,8 @@ export const CONFIRMATION_TEXT = {
 		'Deleting a job is permanent. Any group it blocks will continue without it, and jobs ' +
 		'that are waiting for it stay pending, unless they have an after_dead policy.',
 	run_now:
-		'Each job will stop waiting for its start time or other jobs, and its batch will be ' +
-		'closed. This cannot be undone.',
+		'A delayed job will stop waiting for its start time. A pending job will stop waiting ' +
+		'for other jobs, and its batch, if it has one, will be closed. This cannot be undone.',
 	retry: 'A workflow that has saved a step failure will get the same failure again.',
 };
 
@@ -39,18 +39,64 @@ export const runScheduleOptions = (name) => ({
 export const scheduleResumedMessage = (name) => (next) =>
 	next ? `Resumed schedule ${name}.` : `Resumed schedule ${name}, but it has no future runs.`;
 
-export function skipButton(queue, group_key, style) {
+// Options for running one job now. `state` is the state or states that it must still be in.
+export const runNowOptions = (job_id, state) => ({
+	call: 'run_job_now',
+	values: { job_id, seen: { state } },
+	prompt: `Run job ${job_id} now?`,
+	about:
+		state === 'delayed'
+			? 'It will stop waiting for its start time.'
+			: 'It will stop waiting for other jobs, and its batch, if it has one, will be ' +
+				'closed. This cannot be undone.',
+	done: (status) =>
+		({
+			ok: 'The job is now ready to run.',
+			pending: 'The job will run once an older job with the same unique key has finished.',
+			replayed: 'The job will run, but will suspend again if its wait is still unresolved.',
+		})[status],
+});
+
+// Options for cancelling one job. A waiting job that has started in the meantime is asked to stop.
+export const cancelOptions = (job_id) => ({
+	call: 'cancel_job',
+	values: { job_id, seen: { state: ['ready', 'delayed', 'pending', 'suspended', 'active'] } },
+	style: 'danger',
+	prompt: `Cancel job ${job_id}?`,
+	about: CONFIRMATION_TEXT.cancel,
+	cancelLabel: 'Keep it',
+	done: (status) => (status === 'active' ? 'Cancellation requested.' : 'Job cancelled.'),
+});
+
+export const groupResumedMessage = (key) => (isBlocked) =>
+	isBlocked
+		? `Group ${key} is no longer paused, but its dead job still blocks it.`
+		: `Resumed group ${key}.`;
+
+const unblockValues = ({ queue, key, blocking_job }, head) => ({
+	queue,
+	group_key: key,
+	head,
+	seen: { blocking_job },
+});
+
+const unblockedMessage = (text) => (isStillPaused) =>
+	isStillPaused ? `${text} The group is still paused.` : text;
+
+// Returns a button that skips a group's dead job. `group` has a queue, a key and a blocking_job.
+export function skipButton(group, style) {
+	const { queue, key, blocking_job } = group;
 	return actionButton('Skip job', {
 		call: 'unblock_group',
 		queue,
-		values: { queue, group_key, head: 'skip' },
+		values: unblockValues(group, 'skip'),
 		style,
-		prompt: `Skip the dead job in group ${group_key}?`,
+		prompt: `Skip dead job ${blocking_job} in group ${key}?`,
 		about:
 			'Later jobs in the group will run without it, and this cannot be undone. The skipped ' +
 			'job stays dead. If you retry it, it will run after those jobs.',
 		cancelLabel: 'Leave blocked',
-		done: `Group ${group_key} is no longer blocked. The job stays dead.`,
+		done: unblockedMessage(`Group ${key} is no longer blocked. The job stays dead.`),
 	});
 }
 
@@ -61,17 +107,35 @@ export const fixCommand = ({ command, needs_decision }) =>
 		code(command.replace(/^-- /, '')),
 	];
 
+// Starts the job that a retrying group is waiting for, or jobs with stuck dependencies.
+function runNowButton({ kind, queue, fix_arguments: values }, style) {
+	const ids = parseJobIds(values);
+	const options =
+		ids.length === 1
+			? runNowOptions(
+					ids[0],
+					kind === 'group_retrying' ? 'delayed' : ['pending', 'suspended'],
+				)
+			: {
+					call: 'run_now',
+					values,
+					prompt: `Run ${pluralize(ids.length, 'job')} now?`,
+					about: CONFIRMATION_TEXT.run_now,
+					done: promotedMessage,
+				};
+	return actionButton('Run now', { ...options, queue, style });
+}
+
 // Returns the button that fixes a problem, if any. `p` is a possibly partial problems() row.
 export function fixButton(p, style) {
 	const { fix_function: call, queue, key, job_id, fix_arguments: values } = p;
 	const makeButton = (label, done, more) =>
 		actionButton(label, { call, values, queue, style, done, ...more });
-	const retry = (label, done) =>
-		makeButton(
-			label,
-			done,
-			p.needs_decision && { prompt: `${label}?`, about: renderMessage(p.message) },
-		);
+	const retry = (label, done, more) =>
+		makeButton(label, done, {
+			...(p.needs_decision && { prompt: `${label}?`, about: renderMessage(p.message) }),
+			...more,
+		});
 	// A broken handler has to be fixed by hand. Offer to pause the queue in the meantime, so that
 	// jobs don't use up their attempts.
 	if (p.kind === 'unusable_handler' && !isPaused(queue))
@@ -80,7 +144,7 @@ export function fixButton(p, style) {
 			`${queue} is paused. Resume it once the handler is fixed.`,
 			{
 				call: 'pause_queue',
-				values: { queue, reason: 'a handler cannot run' },
+				values: { queue, reason: 'a handler cannot run', seen: { paused: false } },
 				prompt: `Pause ${queue}?`,
 				about:
 					'Jobs will wait without using up attempts. The dashboard cannot repair the ' +
@@ -91,12 +155,9 @@ export function fixButton(p, style) {
 		case 'resume_queue':
 			return makeButton(`Resume ${queue}`, `Resumed queue ${queue}.`);
 		case 'resume_group':
-			return makeButton(`Resume ${key}`, `Resumed group ${key}.`);
+			return makeButton(`Resume ${key}`, groupResumedMessage(key));
 		case 'run_now':
-			return makeButton('Run now', promotedMessage, {
-				prompt: `Run ${pluralize(parseJobIds(values).length, 'job')} now?`,
-				about: CONFIRMATION_TEXT.run_now,
-			});
+			return runNowButton(p, style);
 		case 'run_schedule':
 			return makeButton(`Run ${key} now`, enqueuedMessage, runScheduleOptions(key));
 		case 'resume_schedule':
@@ -121,7 +182,8 @@ export function fixButton(p, style) {
 		case 'unblock_group':
 			return retry(
 				'Retry 1 job',
-				`Job requeued. The rest of group ${key} will run after it.`,
+				unblockedMessage(`Job requeued. The rest of group ${key} will run after it.`),
+				{ values: unblockValues({ queue, key, blocking_job: p.blocking_job ?? job_id }) },
 			);
 		case 'end_leases': {
 			// If needs_decision is set, end_leases() may requeue more jobs than the problem
@@ -134,16 +196,8 @@ export function fixButton(p, style) {
 					'its work on them will be lost.',
 			});
 		}
-		case 'cancel': {
-			const [id] = values.match(/\d+/);
-			return makeButton('Cancel job', 'Cancellation requested.', {
-				values: { job_ids: [id] },
-				style: 'danger',
-				prompt: `Cancel job ${id}?`,
-				about: CONFIRMATION_TEXT.cancel,
-				cancelLabel: 'Keep it',
-			});
-		}
+		case 'cancel':
+			return actionButton('Cancel job', { ...cancelOptions(values.match(/\d+/)[0]), queue });
 		case 'alter_queue': {
 			const limit = Object.entries(JSON.parse(values));
 			const [argument, value] = limit.find(([name]) => name !== 'queue');

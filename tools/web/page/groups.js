@@ -1,10 +1,10 @@
-// The Groups screen: blocked and paused groups, the busiest groups, and a filterable list.
+// The Groups screen: groups that are held up, the busiest groups, and a filterable list.
 
 import { actionButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
 import { fetchCached, fetchRows } from './api.js';
 import { h } from './dom.js';
-import { fixButton, skipButton } from './fixes.js';
+import { fixButton, groupResumedMessage, runNowOptions, skipButton } from './fixes.js';
 import {
 	epochSeconds,
 	formatAge,
@@ -40,14 +40,15 @@ const MAX_BUSY_GROUPS = 6;
 const MAX_STUCK_GROUPS = 10;
 export const STATS_WINDOW_SECONDS = 300; // averaging window for group and worker throughput
 
-export const stuckGroupProblems = (problems) =>
-	problems.filter((p) => ['group_blocked', 'group_paused'].includes(p.kind));
+const STOPPED_KINDS = ['group_blocked', 'group_paused'];
+const STATUS_FILTERS = { '': 'Any status', blocked: 'Blocked or paused', retrying: 'Retrying' };
 
 // The age of the queue's oldest ready job (q.oldest) ignores blocked and paused groups. If such a
 // group has been holding up jobs for longer than q.oldest, returns that time in seconds. Otherwise,
 // returns null.
 export function secondsBlocked(q, { at, problems }) {
-	const seconds = stuckGroupProblems(problems)
+	const seconds = problems
+		.filter((p) => STOPPED_KINDS.includes(p.kind))
 		.filter((p) => p.queue === q.queue && p.waiting > 0 && p.began_at)
 		.map((p) => epochSeconds(at) - epochSeconds(p.began_at));
 	const longest = Math.max(...seconds);
@@ -157,6 +158,7 @@ export function busiestGroupsPanel(q, { groups, groupsAge }, about) {
 function groupStatus(g) {
 	if (g.blocked) return badge('critical', g.paused ? 'Blocked and paused' : 'Blocked');
 	if (g.paused) return badge('notice', 'Paused', 'suspended');
+	if (g.retrying) return badge('warning', 'Retrying', 'retry');
 	if (g.state === 'full') return badge('warning', 'At limit', 'active');
 	const [symbol, text] = {
 		leased: ['active'],
@@ -168,30 +170,23 @@ function groupStatus(g) {
 }
 
 function groupButtons(g) {
-	const { queue, group_key } = g;
-	const action = { values: { queue, group_key }, queue, style: 'plain' };
+	const { queue, group_key, paused, weight, concurrency, rate_limit, rate_interval } = g;
+	const action = { values: { queue, group_key, seen: { paused } }, queue, style: 'plain' };
+	const blocked = { queue, key: group_key, blocking_job: g.head_job_id };
 	return [
 		g.blocked && [
-			fixButton(
-				{
-					fix_function: 'unblock_group',
-					fix_arguments: action.values,
-					queue,
-					key: group_key,
-				},
-				'plain',
-			),
-			skipButton(queue, group_key, 'plain'),
+			fixButton({ ...blocked, fix_function: 'unblock_group' }, 'plain'),
+			skipButton(blocked, 'plain'),
 		],
-		g.paused &&
+		g.retrying &&
+			actionButton('Run now', { ...action, ...runNowOptions(g.head_job_id, 'delayed') }),
+		paused &&
 			actionButton('Resume', {
 				...action,
 				call: 'resume_group',
-				done: g.blocked
-					? `Group ${group_key} is no longer paused, but its dead job still blocks it.`
-					: `Resumed group ${group_key}.`,
+				done: groupResumedMessage(group_key),
 			}),
-		!g.paused &&
+		!paused &&
 			!g.blocked &&
 			actionButton('Pause', {
 				...action,
@@ -201,6 +196,7 @@ function groupButtons(g) {
 		actionButton('Edit', {
 			...action,
 			call: 'alter_group',
+			values: { queue, group_key, seen: { weight, concurrency, rate_limit, rate_interval } },
 			prompt: `Edit limits for group ${group_key}`,
 			confirmLabel: 'Save',
 			about: 'Leave a field empty to use the queue setting.',
@@ -299,7 +295,7 @@ function groupTable(groups, at) {
 				class: 'num optional',
 				cell: (g) => orDash(relativeTime(g.wait_began_at, at)),
 			},
-			actionColumn(groupButtons),
+			actionColumn(groupButtons, 'stacked'),
 		],
 		groups,
 		(g) => JSON.stringify([g.queue, g.group_key]),
@@ -328,8 +324,10 @@ export default {
 	draw(data, query) {
 		const { at, rows, queues, problems, queue } = data;
 		const values = parseQuery(query);
-		const all = stuckGroupProblems(problems).filter(
-			(p) => p.queue === (values.queue || p.queue),
+		const all = problems.filter(
+			(p) =>
+				[...STOPPED_KINDS, 'group_retrying'].includes(p.kind) &&
+				p.queue === (values.queue || p.queue),
 		);
 		const stuckGroups = all.filter((p) => p.key);
 		const groups = rows.filter((g) => g.group_key);
@@ -338,7 +336,7 @@ export default {
 			stuckGroups.length > 0 &&
 				panel(
 					{
-						heading: 'Blocked and paused',
+						heading: 'Blocked, retrying and paused',
 						about:
 							stuckGroups.length > MAX_STUCK_GROUPS
 								? `the ${MAX_STUCK_GROUPS} worst`
@@ -363,15 +361,11 @@ export default {
 					values.queue,
 					field('Key begins with', { name: 'begins', value: values.begins }),
 					h(
-						'label',
-						null,
-						h('input', {
-							type: 'checkbox',
-							name: 'state',
-							value: 'blocked',
-							checked: values.state === 'blocked',
-						}),
-						' Only blocked and paused',
+						'select',
+						{ class: 'field', name: 'state', 'aria-label': 'Status' },
+						Object.entries(STATUS_FILTERS).map(([value, text]) =>
+							h('option', { value, selected: value === values.state }, text),
+						),
 					),
 				),
 				groups.length > 0

@@ -4,6 +4,7 @@
 // their names change at every restart. A worker with any other name counts as a host of its own.
 
 import { actionButton } from './actions.js';
+import { session } from './api.js';
 import { formatList, pluralize, sum } from './format.js';
 
 // A host stands out in a queue if it has at least this many failures, this share of the queue's
@@ -61,15 +62,18 @@ export function failingHosts(stats) {
 }
 
 // Returns a button that drains these workers, or resumes them if they are all draining. `name` is
-// the worker's or host's name, and `rows` are from the workers view.
+// the worker's or host's name, and `rows` are from the workers view. A role that could not undo
+// a drain gets no button.
 export function drainButton(name, rows, style, label = (verb) => verb) {
+	if (!['drain_worker', 'undrain_worker'].every((name) => session.granted.includes(name)))
+		return null;
 	const namesOf = (some) => [...new Set(some.map((row) => row.worker))];
 	const working = namesOf(rows.filter((row) => row.state !== 'draining'));
 	if (working.length === 0) {
 		return actionButton(label('Resume'), {
 			call: 'undrain_worker',
 			values: { worker: namesOf(rows) },
-			style,
+			style: style === 'primary' ? '' : style,
 			done: `${name} is accepting jobs again.`,
 		});
 	}

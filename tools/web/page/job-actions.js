@@ -3,10 +3,10 @@
 import { actionButton } from './actions.js';
 import { session } from './api.js';
 import { countUnfinishedChildren, hasMoreChildren } from './children.js';
-import { buttonGroup, reasonRow } from './components.js';
-import { CONFIRMATION_TEXT, enqueuedMessage } from './fixes.js';
+import { buttonGroup } from './components.js';
+import { cancelOptions, CONFIRMATION_TEXT, enqueuedMessage, runNowOptions } from './fixes.js';
 import { formatNumber, formatTimestamp } from './format.js';
-import { FINISHED, STARTABLE, WAITING } from './jobs.js';
+import { STARTABLE, WAITING } from './jobs.js';
 
 const openNewJob = (id) => {
 	location.hash = `#job/${id}`;
@@ -23,142 +23,149 @@ const payloadInput = (job) => ({
 	rows: Math.min(20, Math.max(4, job.payload?.split('\n').length ?? 0)),
 });
 
-export const hasSavedFailure = (timeline) => timeline[0]?.job_has_saved_failure;
-
-// Warns that retrying a dead job replays its saved failure, and offers to start over. rerun()
-// rejects dead jobs, so this "Run again" button redrives the job without its steps.
-export function savedFailureRow({ id, queue, state, outdated }, { timeline }) {
-	if (state !== 'dead' || !hasSavedFailure(timeline)) return null;
-	const button = actionButton('Run again', {
-		call: 'redrive',
+// Returns the options for retrying a dead job. `seen` lists anything else that must not change.
+function retryOptions({ id, queue, state, outdated }, seen) {
+	return {
+		call: 'retry_job',
 		queue,
-		values: { queue, job_ids: [id], outdated, keep_steps: false },
+		values: { queue, job_id: id, seen: { state, outdated, ...seen } },
+		prompt: outdated ? `Job ${id} is outdated. Retry it anyway?` : null,
+		about: 'It was cancelled, is past its expiration time, or was superseded by a newer job.',
+		done: 'Job requeued.',
+	};
+}
+
+// Like retryOptions(), but discards the job's saved steps.
+function startOverOptions(job, seen) {
+	const { id, outdated } = job;
+	const retry = retryOptions(job, seen);
+	return {
+		...retry,
+		values: { ...retry.values, keep_steps: false },
 		style: 'danger',
-		icon: 'retry',
 		prompt: outdated ? `Job ${id} is outdated. Run it again anyway?` : `Run job ${id} again?`,
 		about:
 			'The job will start over and repeat every step, including completed steps and ' +
 			'child calls. Its saved results and the signals it has consumed are discarded.',
-		done: 'Job requeued.',
-	});
-	return reasonRow(
-		'warning',
-		'A retry will replay a saved failure.',
-		[
-			'The failed step will not run, and the job will get the same error from it again.',
-			button &&
-				' To start over, use “Run again”, which repeats every step, even completed ones.',
-		],
-		buttonGroup(button),
-	);
+	};
 }
 
-// Returns the job's action buttons. If the job is blocking its group, its retry button comes from
-// explanationRows() instead.
-export function jobButtons(job, { at, reasons, children }) {
-	const { id, queue, state: jobState } = job;
-	const action = { queue, values: { queue, job_ids: [id] } };
-	const isWaiting = WAITING.includes(jobState);
-	const retry = jobState === 'dead' &&
-		!reasons.some((r) => r.fix_function === 'unblock_group') && {
-			...action,
-			call: 'redrive',
-			values: { ...action.values, outdated: job.outdated },
-			prompt: job.outdated ? `Job ${id} is outdated. Retry it anyway?` : null,
-			about:
-				'It was cancelled, is past its expiration time, ' +
-				'or was superseded by a newer job.',
-			done: 'Job requeued.',
-		};
+function rerunButton(job) {
+	return actionButton('Run again', {
+		call: 'rerun',
+		queue: job.queue,
+		values: { job_id: job.id, seen: { state: job.state } },
+		icon: 'retry',
+		done: openNewJob,
+		prompt: `Run job ${job.id} again?`,
+		about: 'This enqueues a copy of the job, which starts from the beginning.',
+		inputs:
+			session.payloads && job.payload === null
+				? [{ ...payloadInput(job), hint: 'JSON (the original was not retained)' }]
+				: null,
+	});
+}
+
+function rescheduleButton({ id, queue, state, priority, run_at, group_key }, at) {
+	return actionButton('Reschedule', {
+		call: 'alter_job',
+		values: { job_id: id, seen: { state, priority, start_time: run_at } },
+		queue,
+		prompt: `Reschedule job ${id}`,
+		about:
+			state === 'suspended'
+				? 'This job is suspended, so you can only change its priority.'
+				: group_key && 'A delayed job loses its position in its group.',
+		confirmLabel: 'Save',
+		done: 'Job rescheduled.',
+		inputs: [
+			state !== 'suspended' && {
+				label: 'Not before',
+				name: 'run_at',
+				value: formatTimestamp(run_at ?? at),
+			},
+			{
+				label: 'Priority',
+				hint: 'lower numbers run first',
+				name: 'priority',
+				value: priority,
+				type: 'number',
+			},
+		].filter(Boolean),
+	});
+}
+
+function editPayloadButton(job) {
+	const isDead = job.state === 'dead';
+	const seen = { state: isDead ? 'dead' : WAITING, payload_hash: job.payload_hash };
+	return actionButton('Edit payload', {
+		call: 'alter_job',
+		values: { job_id: job.id, seen },
+		queue: job.queue,
+		prompt: `Edit the payload of job ${job.id}`,
+		about: [
+			'Saving overwrites the current payload.',
+			job.has_steps &&
+				' Steps and child calls that the job has saved keep their results from the old ' +
+					'payload, and will not run again.',
+			job.has_steps && isDead && ' To repeat them, choose “Save and run again”.',
+		],
+		confirmLabel: 'Save',
+		done: 'Payload saved.',
+		inputs: [payloadInput(job)],
+		alternatives: [
+			isDead && { ...retryOptions(job, seen), label: 'Save and retry' },
+			isDead &&
+				job.has_steps && { ...startOverOptions(job, seen), label: 'Save and run again' },
+		].filter(Boolean),
+	});
+}
+
+function cancelButton({ id, queue }, children) {
 	const live = countUnfinishedChildren(children);
 	const counted =
 		live > 0 ? ` and ${formatNumber(live)} ${live === 1 ? 'child' : 'children'}` : '';
 	const andChildren = hasMoreChildren(children) ? ' and its children' : counted;
+	return actionButton(`Cancel job${andChildren}`, {
+		...cancelOptions(id),
+		queue,
+		icon: 'cancelled',
+		prompt: `Cancel job ${id}${andChildren}?`,
+	});
+}
+
+function deleteButton({ id, queue, state }) {
+	return actionButton('Delete', {
+		call: 'delete_job',
+		queue,
+		values: { job_id: id, seen: { state } },
+		style: 'danger',
+		icon: 'trash',
+		prompt: `Delete job ${id}?`,
+		about: CONFIRMATION_TEXT.delete,
+		cancelLabel: 'Keep it',
+		done: 'Job deleted.',
+	});
+}
+
+// Returns the job's action buttons. If the job is blocking its group, its retry button comes with
+// that explanation instead.
+export function jobButtons(job, { at, reasons, children }) {
+	const { id, queue, state } = job;
+	const isDead = state === 'dead';
+	const isWaiting = WAITING.includes(state);
 	return buttonGroup(
-		retry && actionButton('Retry', { ...retry, style: 'primary', icon: 'retry' }),
-		FINISHED.includes(jobState) &&
-			actionButton('Run again', {
-				call: 'rerun',
-				queue,
-				values: { job_id: id },
-				icon: 'retry',
-				done: openNewJob,
-				prompt: `Run job ${id} again?`,
-				about: 'This enqueues a copy of the job, which starts from the beginning.',
-				inputs:
-					session.payloads && job.payload === null
-						? [{ ...payloadInput(job), hint: 'JSON (the original was not retained)' }]
-						: null,
-			}),
-		STARTABLE.includes(jobState) &&
-			actionButton('Run now', {
-				...action,
-				call: 'run_now',
-				icon: 'play',
-				prompt: `Run job ${id} now?`,
-				about: CONFIRMATION_TEXT.run_now,
-				done: 'The job is now ready to run.',
-			}),
-		isWaiting &&
-			actionButton('Reschedule', {
-				call: 'alter_job',
-				values: { job_id: id },
-				queue,
-				prompt: `Reschedule job ${id}`,
-				about:
-					jobState === 'suspended'
-						? 'This job is suspended, so you can only change its priority.'
-						: job.group_key && 'A delayed job loses its position in its group.',
-				confirmLabel: 'Save',
-				done: 'Job rescheduled.',
-				inputs: [
-					jobState !== 'suspended' && {
-						label: 'Not before',
-						name: 'run_at',
-						value: formatTimestamp(job.run_at ?? at),
-					},
-					{
-						label: 'Priority',
-						hint: 'lower numbers run first',
-						name: 'priority',
-						value: job.priority,
-						type: 'number',
-					},
-				].filter(Boolean),
-			}),
-		session.payloads &&
-			(isWaiting || jobState === 'dead') &&
-			actionButton('Edit payload', {
-				call: 'alter_job',
-				values: { job_id: id },
-				queue,
-				prompt: `Edit the payload of job ${id}`,
-				about: 'Saving overwrites the current payload.',
-				confirmLabel: 'Save',
-				done: 'Payload saved.',
-				inputs: [payloadInput(job)],
-				followUp: retry && { ...retry, label: 'Save and retry' },
-			}),
-		isWaiting || jobState === 'active'
-			? actionButton(`Cancel job${andChildren}`, {
-					...action,
-					call: 'cancel',
-					style: 'danger',
-					icon: 'cancelled',
-					prompt: `Cancel job ${id}${andChildren}?`,
-					about: CONFIRMATION_TEXT.cancel,
-					cancelLabel: 'Keep it',
-					done: jobState === 'active' ? 'Cancellation requested.' : 'Job cancelled.',
-				})
-			: actionButton('Delete', {
-					...action,
-					call: 'delete_jobs',
-					style: 'danger',
-					icon: 'trash',
-					prompt: `Delete job ${id}?`,
-					about: CONFIRMATION_TEXT.delete,
-					cancelLabel: 'Keep it',
-					done: 'Job deleted.',
-				}),
+		isDead &&
+			!reasons.some((r) => r.fix_function === 'unblock_group') &&
+			actionButton('Retry', { ...retryOptions(job), style: 'primary', icon: 'retry' }),
+		isDead &&
+			job.has_steps &&
+			actionButton('Run again', { ...startOverOptions(job), icon: 'retry' }),
+		job.can_rerun && rerunButton(job),
+		STARTABLE.includes(state) &&
+			actionButton('Run now', { ...runNowOptions(id, state), queue, icon: 'play' }),
+		isWaiting && rescheduleButton(job, at),
+		session.payloads && (isWaiting || isDead) && editPayloadButton(job),
+		isWaiting || state === 'active' ? cancelButton(job, children) : deleteButton(job),
 	);
 }

@@ -109,7 +109,7 @@ function explanationRows(job, { reasons }) {
 						{ ...r, queue: r.queue ?? job.queue, key: job.group_key, job_id: job.id },
 						i === 0 ? 'primary' : '',
 					),
-					r.fix_function === 'unblock_group' && skipButton(job.queue, job.group_key),
+					r.fix_function === 'unblock_group' && skipButton({ ...r, key: job.group_key }),
 				),
 			),
 		),

@@ -63,6 +63,7 @@ export function pauseButton({ queue, paused }, iconOnly) {
 	return actionButton(iconOnly ? `Pause ${queue}` : 'Pause', {
 		...action,
 		call: 'pause_queue',
+		values: { queue, seen: { paused: false } },
 		icon: 'pause',
 		done: `${queue} is paused. Its active jobs will finish.`,
 		...(!iconOnly && {
@@ -116,9 +117,13 @@ export const rateInputs = ({ rate_limit, rate_interval }) => [
 ];
 
 function limitsButton(q) {
+	const { concurrency, group_concurrency, rate_limit, rate_interval } = q;
 	return actionButton('Edit limits', {
 		call: 'alter_queue',
-		values: { queue: q.queue },
+		values: {
+			queue: q.queue,
+			seen: { concurrency, group_concurrency, rate_limit, rate_interval },
+		},
 		queue: q.queue,
 		confirmLabel: 'Save',
 		prompt: `Edit limits for ${q.queue}`,

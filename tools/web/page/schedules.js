@@ -9,6 +9,7 @@ import {
 	capitalize,
 	epochSeconds,
 	formatDuration,
+	formatTimestamp,
 	pluralize,
 	relativeTime,
 	timeElement,
@@ -101,6 +102,34 @@ function nextRunCell(s, at) {
 	);
 }
 
+// Formats the next run in the schedule's time zone, or in the viewer's if the browser lacks it.
+function nextRunTime({ next_run_at, timezone }) {
+	try {
+		const time = new Date(next_run_at).toLocaleString('sv-SE', { timeZone: timezone });
+		return `${time} ${timezone}`;
+	} catch {
+		return formatTimestamp(next_run_at);
+	}
+}
+
+function timingPanel(s) {
+	const facts = {
+		Expression: code(s.cron),
+		'Time zone': s.timezone,
+		'Next run': s.state === 'active' && nextRunTime(s),
+	};
+	return panel(
+		{ heading: 'Timing' },
+		h(
+			'dl',
+			{ class: 'facts inside' },
+			Object.entries(facts)
+				.filter(([, value]) => value)
+				.map(([label, value]) => [h('dt', null, label), h('dd', null, value)]),
+		),
+	);
+}
+
 function scheduleTable(schedules, at) {
 	return table(
 		'Schedules',
@@ -134,11 +163,19 @@ function scheduleTable(schedules, at) {
 				cell: (s) => code(s.error),
 			},
 			{ head: 'Latest runs', class: 'wide', cell: lastRuns },
-			{ head: 'Next run', class: 'wide', cell: (s) => nextRunCell(s, at) },
+			{
+				head: 'Next run',
+				class: 'wide',
+				cell: (s) => [
+					nextRunCell(s, at),
+					s.state === 'active' &&
+						h('div', { class: 'faint second-line' }, nextRunTime(s)),
+				],
+			},
 			{
 				head: 'Expression',
 				class: 'optional',
-				cell: (s) => [nameLabel(s.cron, null, 'mono'), faint(' · ', s.timezone)],
+				cell: (s) => nameLabel(s.cron, null, 'mono'),
 			},
 			{
 				head: 'Queue',
@@ -274,6 +311,7 @@ export default {
 					: noSchedules(chosen, query),
 				pageLinks(values, nextAfter),
 			),
+			chosen && rows.map(timingPanel),
 			runs &&
 				rows.length > 0 &&
 				panel(

@@ -44,10 +44,14 @@ return exactFirst ? [found.find(e => name(e).trim() === words) ?? found[0]] : fo
 
 
 # The dashboard's refresh interval is 200 times its query time, which can reach a minute on a busy
-# machine. Cap that timer to keep the tests fast.
+# machine. Cap that timer to keep the tests fast. Tests also click faster than people do, so turn
+# off the double-click timer. A test can instead collect its callbacks in window.clickTimers.
 FAST_REFRESH_SCRIPT = """
 const later = setTimeout;
-window.setTimeout = (f, ms) => later(f, f.name === 'refresh' ? Math.min(ms, 500) : ms);
+window.setTimeout = (f, ms) => {
+    if (f.name === 'forgetClick') return window.clickTimers ? clickTimers.push(f) : f();
+    return later(f, f.name === 'refresh' ? Math.min(ms, 500) : ms);
+};
 """
 
 

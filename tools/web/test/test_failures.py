@@ -107,6 +107,7 @@ def test_a_host_is_blamed_only_if_it_fails_more_often_than_others(web, open_page
            FROM unnest('{app-1-13179-7d12,app-10-13180-1865}'::text[]) w""",
         queues,
     )
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker, jobq.undrain_worker TO ops")
     page = open_page(screen="workers")
     assert re.findall(r"more often on (\S+)\.", page.text()) == ["app-10"]
     maybe_take_pictures(page, "crowded")

@@ -857,7 +857,7 @@ def test_blocked_groups_can_be_filtered_paged_and_unblocked(web, open_page):
     assert " in f is blocked" in page.get("row", "is blocked").text
     page.wait_for_text("There may be more groups.")
     page.select_option("Queue", "e")
-    page.get("checkbox", "Only blocked").click()
+    page.select_option("Status", "Blocked or paused")
     page.click("Find")
     page.click("Next")
     page.wait_until_gone("link", "Next")
@@ -960,6 +960,7 @@ def test_jobs_can_be_requeued_from_the_workers_page(web, open_page):
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '2 hours')")
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker, jobq.undrain_worker TO ops")
     page = open_page(screen="workers")
     page.set_viewport(390, "light")
     assert page.in_view(page.get("button", "Drain"))
@@ -987,7 +988,7 @@ def test_overview_initially_shows_three_problems_of_each_kind(web, open_page):
 
 
 def test_draining_a_worker_requires_a_grant_and_can_be_undone(web, open_page):
-    """Also checks that silent workers are listed first, and that the error suggests the GRANT."""
+    """Also checks that silent workers are listed first."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 5)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 2, worker => 'w1', lease => '1 hour')")
@@ -996,20 +997,19 @@ def test_draining_a_worker_requires_a_grant_and_can_be_undone(web, open_page):
                    lease_until = lease_until - interval '4 hours' WHERE worker = 'w2'""")
     page = open_page(screen="workers")
     page.wait_for_text("4 h ago")
-    assert "w2" in page.get("row", "Drain").text, page.text()
+    assert not page.find_all("button", "Drain")
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker TO ops")
+    assert not open_page(screen="workers").find_all("button", "Drain")
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.undrain_worker TO ops")
+    assert "w2" in open_page(screen="workers").get("row", "Drain").text, page.text()
     web.sql(
         "UPDATE jobq_internal.lease SET started = started - interval '3 hours' WHERE worker = 'w1'"
     )
     page.get("row", "3 h")
     assert re.search(r"just now|\b(\d+ s|\d min) ago", page.get("row", "w1").text), page.text()
     page.confirm("Drain", page.get("row", "Silent"))
-    grant = 'GRANT EXECUTE ON FUNCTION jobq.drain_worker TO "ops"'
-    page.get("alert", grant)
-    web.sql(grant)
-    page.confirm("Drain", page.get("row", "Silent"))
     page.wait_for_text("w2 is no longer accepting new jobs.")
     assert web.sql("SELECT count(*) FROM jobq.dequeue('video', worker => 'w2')") == [(0,)]
-    web.sql("GRANT EXECUTE ON FUNCTION jobq.undrain_worker TO ops")
     web.sql("SELECT jobq.drain_worker('w1')")
     page.click("Resume", page.get("row", "Draining"))
     page.wait_for_text("w1 is accepting jobs again.")

@@ -86,7 +86,7 @@ def test_every_statement_is_compatible_with_the_driver(app):
     for name in statement_names("read.sql") + statement_names("change.sql"):
         response = receive(app.send(f"api/{name}", {}))
         code = response.json.get("code", "")
-        assert response.status == 200 or code.startswith(("22", "42501", "42704")), (
+        assert response.status == 200 or code.startswith(("22", "42501", "42704", "55000")), (
             name,
             response.text,
         )
