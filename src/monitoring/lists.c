@@ -29,6 +29,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/job_info.h"
+#include "monitoring/problem_failures.h"
 #include "store/error_kind.h"
 
 #define DEFAULT_PAGE_ROWS 50
@@ -43,7 +44,11 @@
 #define ARG_HAS_TEXT 6
 #define ARG_ERROR_KIND 7
 #define ARG_MAX_JOBS 8
-#define ARG_HAS_FIELDS 9 /* only in _list_jobs() */
+#define ARG_HAS_FIELDS 9 /* this and the following are only in _list_jobs() */
+#define ARG_PROBLEM 10
+
+/* Position of the job_page() parameter that follows the arguments of _list_jobs(). */
+#define PARAM_REPORTED_DEAD_JOBS 14
 
 /* Result columns of job_page(). */
 enum
@@ -215,8 +220,7 @@ emit_job_row(ReturnSetInfo *rsinfo, uint64 row)
 
 /*
  * list_jobs(queue, state, start_after, name, group_key, has, has_text, error_kind, max_jobs):
- * return one page of a queue's jobs. This also implements _list_jobs(), which has an additional
- * has_fields argument.
+ * return one page of a queue's jobs. This also implements _list_jobs(), which has more filters.
  *
  * Raises 42501 or 42704 for an inaccessible queue, and 22004 or 22023 for a null or invalid
  * argument.
@@ -226,12 +230,14 @@ Datum
 jobq_list_jobs(PG_FUNCTION_ARGS)
 {
 	static SpiStatement statement = {
-		.sql = "SELECT * FROM jobq_internal.job_page($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)",
-		.nargs = 10,
+		.sql = "SELECT * FROM jobq_internal.job_page($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11,"
+			   " $12, $13, $14, $15)",
+		.nargs = 15,
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, JSONBOID, TEXTOID, TEXTOID,
-					 INT4OID, JSONBOID}};
+					 INT4OID, JSONBOID, TEXTOID, TEXTARRAYOID, BOOLOID, TEXTOID, INT8ARRAYOID}};
 	ListQuery query =
 		begin_paged_query(fcinfo, "list_jobs", &statement, ARG_MAX_JOBS, "max_jobs", MAX_PAGE_ROWS);
+	text *problem = arg_text(fcinfo, ARG_PROBLEM, "problem", JOBQ_MAX_NAME);
 	const char *state;
 
 	if (query.rsinfo->setDesc->natts != NUM_JOB_COLUMNS + 1)
@@ -248,6 +254,12 @@ jobq_list_jobs(PG_FUNCTION_ARGS)
 	if (!PG_ARGISNULL(ARG_ERROR_KIND) && strcmp(state, "dead") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("error_kind can only be used with state \"dead\"")));
+	if (problem && strcmp(text_to_cstring(problem), "dead_jobs") == 0)
+	{
+		query.values[PARAM_REPORTED_DEAD_JOBS] =
+			problem_list_reported_dead_jobs(DatumGetInt32(query.values[0]));
+		query.nulls[PARAM_REPORTED_DEAD_JOBS] = ' ';
+	}
 	query.add_row = emit_job_row;
 	return run_list_query(&query);
 }

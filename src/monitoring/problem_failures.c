@@ -9,6 +9,7 @@
 
 #include "catalog/pg_type.h"
 #include "utils/array.h"
+#include "utils/datum.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
@@ -200,19 +201,49 @@ problem_check_schedules(ProblemScan *scan)
 }
 
 /*
- * Report dead jobs, except for those already covered because they block a group or are listed in
- * reported_ids. We count up to 5,000 per queue and error kind, or fewer if more than four queues
- * have dead jobs, and read at most 10,000 blocked groups.
+ * Query the dead jobs that have a problem of their own, because they block a group or are listed in
+ * schedule_job_ids. The result is a sorted bigint array. We read at most 10,000 blocked groups.
  */
-void
-problem_check_dead_jobs(ProblemScan *scan, Datum reported_ids)
+static void
+query_reported_dead_jobs(ProblemScan *scan, Datum schedule_job_ids)
 {
-	static SpiStatement excluded_query = {
+	static SpiStatement query = {
 		.sql = "SELECT ARRAY(SELECT dead_job FROM (SELECT dead_job FROM jobq_internal.blocked_group"
 			   " LIMIT 10000) b WHERE dead_job IS NOT NULL UNION ALL SELECT unnest($1) ORDER BY 1)",
 		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT8ARRAYOID}};
+
+	(void) spi_run(&query, &schedule_job_ids, NULL);
+	MemoryContextSwitchTo(scan->scope.caller_context);
+}
+
+/* Return a bigint array of the jobs that a queue's dead_jobs problems leave to other problems. */
+Datum
+problem_list_reported_dead_jobs(int32 queue_id)
+{
+	Datum id = Int32GetDatum(queue_id);
+	ProblemScan scan = {.queue_ids = PointerGetDatum(
+							construct_array(&id, 1, INT4OID, sizeof(int32), true, TYPALIGN_INT))};
+	bool isnull;
+	Datum job_ids;
+
+	spi_begin(&scan.scope);
+	spi_force_index_scans();
+	query_reported_dead_jobs(&scan, problem_check_schedules(&scan));
+	job_ids = datumCopy(spi_value(0, 1, &isnull), false, -1);
+	spi_end(&scan.scope);
+	return job_ids;
+}
+
+/*
+ * Report dead jobs, except for those already covered because they block a group or are listed in
+ * reported_ids. We count up to 5,000 per queue and error kind, or fewer if more than four queues
+ * have dead jobs.
+ */
+void
+problem_check_dead_jobs(ProblemScan *scan, Datum reported_ids)
+{
 	DeadJobScan dead_scan = {.dead_table = store_open_read(TABLE_DEAD_LETTER),
 							 .snapshot = store_get_snapshot()};
 	int nqueues = 0;
@@ -222,8 +253,7 @@ problem_check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 		nqueues += recent_dead_jobs_exist(&dead_scan, scan->stats[i].queue->id);
 	if (nqueues > 0)
 	{
-		(void) spi_run(&excluded_query, &reported_ids, NULL);
-		MemoryContextSwitchTo(scan->scope.caller_context);
+		query_reported_dead_jobs(scan, reported_ids);
 		dead_scan.excluded_ids = problem_query_ids(0, 1, &dead_scan.nexcluded);
 		dead_scan.max_recent_jobs = Max(10, Min(100, 1000 / nqueues));
 		dead_scan.max_jobs_per_error_kind = Max(50, Min(5000, 20000 / nqueues));

@@ -135,10 +135,7 @@ problem_report_stalls(ProblemScan *scan)
  * Report old jobs that a worker has just released because it lacks a handler or a transaction for
  * them. Such jobs become due again within seconds, so we examine only the next 200 delayed tickets
  * per queue, and ignore any that are hours away. For a group ticket, we examine the group's first
- * job.
- *
- * The two flags are stale unless the job's run_at matches the ticket's timestamp. See
- * describe_release_reason() in explain_job.c.
+ * job. Once one job is old, the newer ones with its name are counted too.
  */
 void
 problem_check_unrunnable_jobs(ProblemScan *scan)
@@ -152,15 +149,12 @@ problem_check_unrunnable_jobs(ProblemScan *scan)
 			   " (array_agg(left(j.returned, 1000) ORDER BY j.id))[1] AS error"
 			   " FROM (SELECT * FROM jobq_internal.delayed d WHERE d.queue_id = q.id"
 			   " AND d.visible_at < $2 + interval '90 min' ORDER BY d.visible_at LIMIT 200) d"
-			   " LEFT JOIN LATERAL (SELECT b.job_id, greatest(b.since, b.not_before) AS since"
-			   " FROM jobq_internal.group_backlog b"
+			   " LEFT JOIN LATERAL (SELECT b.job_id FROM jobq_internal.group_backlog b"
 			   " WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"
-			   " CROSS JOIN LATERAL (SELECT j.id, j.name, j.created, j.run_at, j.returned,"
-			   " j.no_handler, j.no_transaction"
-			   " FROM jobq_internal.job j WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
-			   " WHERE j.created <= $2 AND j.run_at = coalesce(b.since, d.visible_at)"
-			   " AND (j.no_handler OR j.no_transaction)"
-			   " GROUP BY j.name, j.no_handler ORDER BY j.name LIMIT 10) n"
+			   " CROSS JOIN LATERAL (SELECT * FROM jobq_internal.unrunnable_job j"
+			   " WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
+			   " GROUP BY j.name, j.no_handler HAVING min(j.created) <= $2"
+			   " ORDER BY j.name LIMIT 10) n"
 			   " WHERE q.id = ANY ($1)",
 		.expected = SPI_OK_SELECT,
 		.nargs = 2,

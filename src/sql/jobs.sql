@@ -452,7 +452,8 @@ Errors: 42501 if you cannot read the queue; 22023 if an argument is invalid.';
 CREATE FUNCTION jobq._list_jobs(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
 	has_text text DEFAULT NULL, error_kind text DEFAULT NULL, max_jobs int DEFAULT 50,
-	has_fields jsonb DEFAULT NULL)
+	has_fields jsonb DEFAULT NULL, problem text DEFAULT NULL, except_kinds text[] DEFAULT NULL,
+	unnamed boolean DEFAULT NULL, name_or_key text DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
 		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
 		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
@@ -461,18 +462,23 @@ CREATE FUNCTION jobq._list_jobs(queue text, state text DEFAULT 'all', start_afte
 		group_seq bigint, crashes int, cost int, outdated boolean, next text, round int)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq._list_jobs IS
-'Internal: like list_jobs(), with one more filter. has_fields is a JSON object that maps dotted
-paths to values, such as {"customer.id": "42"}. They are compared as text, so "42" also matches the
-number 42. A path that is missing at the top level is looked up where Django and Celery tasks keep
-their keyword arguments.';
+'Internal: like list_jobs(), with more filters.
+- has_fields: A JSON object that maps dotted paths to values, such as {"customer.id": "42"}. They
+  are compared as text, so "42" also matches the number 42. A path that is missing at the top level
+  is looked up where Django and Celery tasks keep their keyword arguments.
+- problem: Matches the jobs behind this kind of problems() row: no_handler, no_transaction,
+  retrying_jobs or dead_jobs. Any other value matches nothing.
+- except_kinds: With the problem dead_jobs, the error kinds to leave out.
+- unnamed: If true, matches jobs without a name.
+- name_or_key: Matches jobs with this name or unique key.';
 
 CREATE FUNCTION jobq._search(word text)
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_search';
 COMMENT ON FUNCTION jobq._search IS
 'Internal: searches for a word as a job ID, a queue name substring, or a prefix of a unique key,
-group key or worker name. Returns up to 10 matches per kind: job, queue, unique_key, group or
-worker. Covers unfinished jobs, nonempty groups and busy workers.';
+group key or worker name. Returns up to 10 matches per kind: job, queue, unique_key (of an
+unfinished job), dead_key, reserved_key (by unique_for), group (if nonempty) or worker (if busy).';
 
 CREATE PROCEDURE jobq.wait_job(job_id bigint, timeout interval DEFAULT '30 s',
 	INOUT state text DEFAULT NULL, INOUT result jsonb DEFAULT NULL)

@@ -26,9 +26,26 @@ start_after. start_after is NULL, or the list name plus a page_cursor() value. S
 the part containing the cursor, and NULL for the rest. Errors: 22023 if start_after is invalid or
 belongs to another list.';
 
+-- The flags are stale unless run_at matches the time on the job's ticket. See
+-- describe_release_reason() in explain_job.c.
+CREATE VIEW jobq_internal.unrunnable_job AS
+SELECT j.id, j.name, j.created, j.returned, j.no_handler
+FROM jobq_internal.job j
+WHERE (j.no_handler OR j.no_transaction) AND j.run_at = ANY (ARRAY(
+	SELECT d.visible_at FROM jobq_internal.delayed d WHERE d.job_id = j.id
+	UNION ALL
+	SELECT r.since FROM jobq_internal.ready r WHERE r.job_id = j.id AND r.lane <> 1
+	UNION ALL
+	SELECT greatest(b.since, b.not_before) FROM jobq_internal.group_backlog b
+	WHERE b.job_id = j.id));
+COMMENT ON VIEW jobq_internal.unrunnable_job IS
+'Internal: waiting jobs that a worker released because it had no handler or no transaction for them.
+problems() counts these jobs, and _list_jobs() lists them. Look them up by ID.';
+
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
 	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
-	has_fields jsonb)
+	has_fields jsonb, of_problem text, except_kinds text[], unnamed boolean, name_or_key text,
+	reported_dead_jobs bigint[])
 	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)
 	LANGUAGE sql STABLE
 BEGIN ATOMIC
@@ -36,7 +53,25 @@ WITH walk AS (
 	SELECT p.part, w.key, w.at, w.a, w.b, w.id, w.token, w.created,
 		w.id IS NOT NULL AND coalesce(extra.n, 0) = 0
 			AND (with_name IS NULL OR w.name = with_name)
+			AND (unnamed IS NOT TRUE OR w.name IS NULL)
+			AND (name_or_key IS NULL OR name_or_key IN (w.name, w.unique_key))
 			AND (in_group IS NULL OR w.group_key = in_group)
+			AND CASE WHEN of_problem IS NULL THEN true
+				WHEN of_problem IN ('no_handler', 'no_transaction') THEN EXISTS (
+					SELECT FROM jobq_internal.unrunnable_job u
+					WHERE u.id = w.id AND (u.no_handler IS TRUE) = (of_problem = 'no_handler')
+					OFFSET 0)
+				WHEN of_problem = 'retrying_jobs' THEN EXISTS (
+					SELECT FROM jobq_internal.job j
+					WHERE j.id = w.id AND coalesce(j.free_attempts, 0) < (
+						SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id)
+					OFFSET 0)
+				WHEN of_problem = 'dead_jobs' THEN w.id NOT IN (SELECT unnest(reported_dead_jobs))
+					AND EXISTS (
+						SELECT FROM jobq_internal.dead_letter_kind d
+						WHERE d.id = w.id AND (NOT d.outdated OR d.reason = 'expired') IS TRUE
+							AND (d.kind = ANY (except_kinds)) IS NOT TRUE
+						OFFSET 0) END
 			AND (has IS NULL OR w.payload @> has)
 			AND (has_fields IS NULL OR NOT EXISTS (
 				SELECT FROM jsonb_each_text(has_fields) f
@@ -50,8 +85,12 @@ WITH walk AS (
 	FROM jobq_internal.remaining_parts(CASE in_state
 			-- For ready jobs, the part number is the lane number.
 			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
-			WHEN 'all' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
-				|| ARRAY[5, 6, 7, 8, 9, 10]
+			WHEN 'all' THEN CASE
+				WHEN of_problem = 'dead_jobs' THEN ARRAY[9]
+				-- The other problems concern unfinished jobs that have been dequeued before.
+				WHEN of_problem IS NOT NULL THEN ARRAY[0, 2, 4, 5, 8]
+				WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4, 5, 6, 7, 8, 9, 10]
+				ELSE ARRAY[2, 5, 6, 7, 8, 9, 10] END
 			WHEN 'delayed' THEN ARRAY[5]
 			WHEN 'suspended' THEN ARRAY[6]
 			WHEN 'pending' THEN ARRAY[7]
@@ -119,24 +158,27 @@ WITH walk AS (
 				WHERE (l.token = p.a AND i.n <= p.b) IS NOT TRUE
 			) t
 				-- Try job_tid first: it is usually still valid, and saves an index lookup.
-				LEFT JOIN LATERAL (SELECT j.id, j.created, j.name, j.group_key, j.payload
+				LEFT JOIN LATERAL (SELECT j.id, j.created, j.name, j.group_key, j.unique_key,
+						j.payload
 					FROM jobq_internal.job j
 					WHERE j.ctid = t.job_tid AND (j.id = t.job_id) IS TRUE
 					UNION ALL
-					SELECT j.id, j.created, j.name, j.group_key, j.payload
+					SELECT j.id, j.created, j.name, j.group_key, j.unique_key, j.payload
 					FROM jobq_internal.job j
 					WHERE j.id = t.job_id AND (j.left_token >= t.token) IS NOT TRUE
 					LIMIT 1) j ON true
 			UNION ALL
 			-- Dead jobs.
-			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key, d.payload
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key,
+				d.unique_key, d.payload
 			FROM jobq_internal.dead_letter d
 			WHERE p.part = 9 AND of_kind IS NULL AND d.queue_id = of_queue
 				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
 			ORDER BY d.died DESC, d.id DESC)
 			UNION ALL
 			-- Dead jobs filtered by error kind, which uses a different index.
-			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key, d.payload
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key,
+				d.unique_key, d.payload
 			FROM jobq_internal.dead_letter_kind d
 			WHERE p.part = 9 AND d.queue_id = of_queue AND d.kind = of_kind
 				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
@@ -148,7 +190,7 @@ WITH walk AS (
 						WHEN 'completed' THEN 'c' WHEN 'cancelled' THEN 'x' WHEN 'expired' THEN 'e'
 						ELSE h.state END
 					THEN h.id END,
-				h.created, h.name, h.group_key, h.payload
+				h.created, h.name, h.group_key, h.unique_key, h.payload
 			FROM jobq_internal.history h
 			-- Avoid writing queue_id = of_queue, which would let the planner use the index on id.
 			WHERE p.part = 10 AND h.queue_id >= of_queue
@@ -169,7 +211,8 @@ WHERE w.listed OR w.looked = 20000
 LIMIT max_jobs;
 END;
 COMMENT ON FUNCTION jobq_internal.job_page IS
-'Internal: finds the jobs for one list_jobs() page. token is set for active jobs.';
+'Internal: finds the jobs for one list_jobs() page. token is set for active jobs.
+reported_dead_jobs holds the dead jobs that problems() reports under a kind other than dead_jobs.';
 
 CREATE FUNCTION jobq_internal.group_page(of_queue int, in_state text, start_after text,
 	begins text, max_groups int)
@@ -358,6 +401,24 @@ FROM q, LATERAL (SELECT j.unique_key, j.id
 	ORDER BY j.unique_key
 	LIMIT 10) j
 WHERE starts_with(j.unique_key, word)
+LIMIT 10)
+UNION ALL
+(SELECT 'dead_key', q.name, d.unique_key, d.id
+FROM q, LATERAL (SELECT d.unique_key, d.id
+	FROM jobq_internal.dead_letter d
+	WHERE d.queue_id = q.id AND d.unique_key >= word AND NOT d.outdated
+	ORDER BY d.unique_key
+	LIMIT 10) d
+WHERE starts_with(d.unique_key, word)
+LIMIT 10)
+UNION ALL
+(SELECT 'reserved_key', q.name, w.unique_key, w.job_id
+FROM q, LATERAL (SELECT w.unique_key, w.job_id, w.until
+	FROM jobq_internal.unique_window w
+	WHERE w.queue_id = q.id AND w.unique_key >= word
+	ORDER BY w.unique_key
+	LIMIT 10) w
+WHERE starts_with(w.unique_key, word) AND w.until > jobq.clock()
 LIMIT 10)
 UNION ALL
 (SELECT 'group', q.name, g.group_key, NULL

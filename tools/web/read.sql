@@ -91,9 +91,15 @@ SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_
 	CASE WHEN p.kind <> 'dead_jobs' THEN NULL
 		WHEN s.shown THEN jobq._error_kind(p.error)
 		ELSE 'error ' || hashtext(jobq._error_kind(p.error))::oid END AS error_kind,
-	'error ' || hashtext(jobq._error_kind(p.error))::oid AS error_hash
-FROM jobq._problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
+	'error ' || hashtext(jobq._error_kind(p.error))::oid AS error_hash,
+	-- A dead_jobs row with various errors covers those that the queue's other rows don't.
+	CASE WHEN p.kind = 'dead_jobs' AND p.error IS NULL
+		THEN string_agg('error ' || hashtext(jobq._error_kind(p.error))::oid, ',')
+			OVER (PARTITION BY p.queue, p.kind) END AS except_errors
+FROM jobq._problems() WITH ORDINALITY p,
+	(SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
 WHERE $1::jsonb IS NOT NULL
+ORDER BY p.ordinality
 
 --- list_jobs read
 -- With "bulk", return larger pages and flag the retryable jobs. If payloads are hidden, a payload
@@ -101,7 +107,7 @@ WHERE $1::jsonb IS NOT NULL
 SELECT j.job_id::text AS id, j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
 	j.worker, j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN left(split_part(j.last_error, E'\n', 1), 600) END AS error,
+		WHEN 'shown' THEN left(split_part(ltrim(j.last_error, E' \r\n'), E'\n', 1), 600) END AS error,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(j.payload::text, 300) END AS payload,
 	CASE WHEN $1::jsonb ? 'bulk' AND j.state IN ('dead', 'delayed')
@@ -117,8 +123,41 @@ FROM jobq._list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->>
 			FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
 			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind'),
 				'0') END,
-	CASE WHEN $1::jsonb ? 'bulk' THEN 500 ELSE 50 END, $1::jsonb -> 'has_fields') j
+	CASE WHEN $1::jsonb ? 'bulk' THEN 500 ELSE 50 END, $1::jsonb -> 'has_fields',
+	$1::jsonb ->> 'problem',
+	CASE WHEN $1::jsonb ? 'except_errors' THEN ARRAY(SELECT e.error_kind
+		FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
+		WHERE 'error ' || hashtext(e.error_kind)::oid
+			= ANY (string_to_array($1::jsonb ->> 'except_errors', ','))) END,
+	$1::jsonb ? 'unnamed', $1::jsonb ->> 'name_or_key') j
 WHERE current_setting('jobq_web.payloads') = 'shown' OR NOT $1::jsonb ?| '{has,has_text,has_fields}'
+
+--- members any
+-- Like list_jobs, but for a job's children or batch members. Each call examines up to 10,000. For a
+-- member that has left the history or can't be read, only the columns from members() are set.
+WITH member AS MATERIALIZED (
+	SELECT m.job_id, m.name, m.state = 'waiting' AS unfinished, m.ordinality = 10000 AS at_limit,
+		CASE m.state WHEN 'waiting' THEN coalesce(jobq._live_state(m.job_id), 'unfinished')
+			ELSE m.state END AS state
+	FROM jobq.members(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'start_after')::bigint, 10000)
+		WITH ORDINALITY m
+), page AS (
+	SELECT m.*, l.listed, row_number() OVER (ORDER BY m.job_id) AS n,
+		CASE WHEN $1::jsonb ? 'bulk' THEN 500 ELSE 50 END AS size
+	FROM member m, LATERAL (SELECT $1::jsonb ->> 'state'
+		IN ('all', m.state, CASE WHEN m.unfinished THEN 'unfinished' END)) l (listed)
+	WHERE l.listed OR m.at_limit
+)
+SELECT CASE WHEN p.listed THEN p.job_id::text END AS id, p.name, p.state, j.queue, j.group_key,
+	j.attempt, j.max_attempts, j.enqueued_at, j.outdated,
+	CASE WHEN s.shown THEN left(split_part(ltrim(j.last_error, E' \r\n'), E'\n', 1), 600) END AS error,
+	CASE WHEN s.shown THEN left(j.payload::text, 300) END AS payload,
+	jobq._is_retryable(p.job_id) AS retryable,
+	CASE WHEN p.at_limit OR p.n = p.size THEN p.job_id::text END AS next
+FROM (SELECT * FROM page p WHERE p.n <= p.size OFFSET 0) p
+	LEFT JOIN LATERAL jobq.job(p.job_id) j ON true,
+	(SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
+ORDER BY p.job_id
 
 --- waits read
 -- Report what each job is waiting for. We don't record when a job started waiting for other jobs,
@@ -305,14 +344,17 @@ ORDER BY g.job_id
 
 --- search any
 -- Job names aren't indexed, so the substring search only covers names that have run recently.
-SELECT s.kind, s.queue, s.key, s.job_id::text AS id
+-- Unique keys have a column of their own, so that they are masked. _search() rejects long words.
+SELECT s.kind, s.queue, CASE WHEN s.kind !~ '_key$' THEN s.key END AS key, s.job_id::text AS id,
+	CASE WHEN s.kind ~ '_key$' THEN s.key END AS unique_key
 FROM jobq._search($1::jsonb ->> 'word') s
+WHERE octet_length($1::jsonb ->> 'word') BETWEEN 1 AND 256
 UNION ALL
-(SELECT 'schedule', s.queue, s.name, NULL FROM jobq.schedules s
+(SELECT 'schedule', s.queue, s.name, NULL, NULL FROM jobq.schedules s
 WHERE strpos(lower(s.name COLLATE "default"), lower($1::jsonb ->> 'word')) > 0
 LIMIT 10)
 UNION ALL
-(SELECT 'name', s.queue, s.key, NULL FROM jobq._job_stats(period => '48 hours') s
+(SELECT 'name', s.queue, s.key, NULL, NULL FROM jobq._job_stats(period => '48 hours') s
 WHERE strpos(lower(s.key), lower($1::jsonb ->> 'word')) > 0
 ORDER BY s.key, s.queue
 LIMIT 10)
@@ -392,7 +434,7 @@ ORDER BY e.position
 SELECT q.queue, e.jobs, e.outdated, e.first_finished_at, e.last_finished_at,
 	e.last_job_id::text AS id,
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN left(split_part(e.last_error, E'\n', 1), 600) END AS error,
+		WHEN 'shown' THEN left(split_part(ltrim(e.last_error, E' \r\n'), E'\n', 1), 600) END AS error,
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error_kind
 		ELSE 'error ' || hashtext(e.error_kind)::oid END AS error_kind,
 	'error ' || hashtext(e.error_kind)::oid AS error_hash,

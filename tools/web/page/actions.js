@@ -3,12 +3,11 @@
 import { hasPrivilege, isActionAvailable, requiredPrivileges, sendChange, session } from './api.js';
 import { ignoreRepeats } from './clicks.js';
 import { escapeInvisible, h } from './dom.js';
-import { formatList, formatNumber, pluralize } from './format.js';
+import { formatList, pluralize } from './format.js';
 import { code, icon, reasonRow } from './components.js';
 
 const byId = (id) => document.getElementById(id);
 const TOAST_MS = 15000; // how long a success toast stays visible
-const BATCH_SIZE = 1000; // maximum jobs per call
 let toastTimer = 0;
 let dialogsOpened = 0;
 
@@ -50,7 +49,6 @@ function isAllowed({ call, queue }) {
 //   attributes. Only fields that the user edited are sent
 // - alternatives: other actions that can submit the dialog's fields, each with its own label. One
 //   that has a prompt asks for confirmation first
-// - total: the maximum number of jobs to process, for functions that take max_jobs
 // - perform: an async function that replaces the standard dialog and call. It returns true if the
 //   screen needs a refresh
 export function actionButton(label, action) {
@@ -208,41 +206,12 @@ const editedFields = () =>
 			.map((field) => [field.name, field.value]),
 	);
 
-// Repeats the call in batches until it reaches action.total, runs out of jobs, or the user closes
-// the dialog. Returns the number of jobs processed.
-async function runInBatches(action, values) {
-	let done = 0;
-	byId('yes').hidden = true;
-	byId('no').textContent = 'Stop';
-	Object.assign(byId('progress'), { hidden: false, max: action.total, value: 0 });
-	while (byId('question').open && done < action.total) {
-		byId('question-text').textContent = `${formatNumber(done)} jobs processed so far`;
-		const n = Number(
-			await sendChange(action.call, {
-				...values,
-				max_jobs: Math.min(BATCH_SIZE, action.total - done),
-			}),
-		);
-		done += n;
-		byId('progress').value = done;
-		if (n === 0) break;
-	}
-	return done;
-}
-
 // Sends a confirmed action to the server, with any edited fields, and reports the result.
 async function runAction(action, edited) {
 	const values = edited ? { ...action.values, ...edited } : action.values;
 	const isEdit = action.inputs?.some((field) => 'value' in field);
 	if (isEdit && Object.keys(edited).length === 0) return;
-	const result =
-		action.total > BATCH_SIZE
-			? await runInBatches(action, values)
-			: await sendChange(
-					action.call,
-					action.total ? { ...values, max_jobs: action.total } : values,
-				);
-	reportResult(action, result);
+	reportResult(action, await sendChange(action.call, values));
 }
 
 // Shows a call's result in a toast, with an error if it had no effect or skipped any jobs.

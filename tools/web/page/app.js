@@ -12,7 +12,7 @@ import {
 	signOut,
 } from './api.js';
 import { grantStatement, handleAction, noAccessPanel, showToast } from './actions.js';
-import { parseQuery } from './urls.js';
+import { decodePart, parseQuery } from './urls.js';
 import { drawCharts } from './charts.js';
 import dead from './dead.js';
 import { escapeInvisible, h, morph } from './dom.js';
@@ -21,6 +21,7 @@ import failures from './failures.js';
 import { browserZone, formatCapped, formatTime, setServerTime, setZone, sum } from './format.js';
 import groups from './groups.js';
 import job from './job.js';
+import members from './members.js';
 import overview, { noQueues } from './overview.js';
 import { code, emptyState, pageHeader } from './components.js';
 import { mayBeTruncated } from './problems.js';
@@ -34,6 +35,7 @@ const screens = {
 	overview,
 	queue,
 	job,
+	members,
 	failures,
 	dead,
 	groups,
@@ -55,7 +57,7 @@ let screenData = null; // the most recently loaded data, and the URL fragment it
 function currentRoute() {
 	const [name, ...rest] = location.hash.slice(1).split('/');
 	return Object.hasOwn(screens, name)
-		? { name, screen: screens[name], params: rest.map(decodeURIComponent) }
+		? { name, screen: screens[name], params: rest.map(decodePart) }
 		: { name: 'overview', screen: overview, params: [] };
 }
 
@@ -126,6 +128,14 @@ function draw() {
 	}
 }
 
+// Scrolls to the part of the screen that the address is about, unless the user is working in it.
+function scrollToAnchor() {
+	const { screen, params } = currentRoute();
+	const selector = screen.anchor?.(...params);
+	const anchor = selector && byId('main').querySelector(selector);
+	if (anchor && !anchor.contains(document.activeElement)) anchor.scrollIntoView();
+}
+
 // Renders the main content. If the user is still on the same page, the DOM is patched in place.
 function renderScreen(...content) {
 	const { name, screen, params } = currentRoute();
@@ -135,6 +145,7 @@ function renderScreen(...content) {
 		{ id: 'main', tabindex: '-1', 'data-screen': location.hash, 'data-place': place },
 		content,
 	);
+	const navigated = byId('main').dataset.screen !== location.hash;
 	drawMenu(screen.menu ?? name);
 	document.title = escapeInvisible(
 		`${fresh.querySelector('h1').textContent} · ${session.database} · jobq`,
@@ -150,6 +161,7 @@ function renderScreen(...content) {
 		recentQueryTimes = [];
 	}
 	drawCharts();
+	if (navigated) scrollToAnchor();
 }
 
 // Shows an error and marks the displayed data as stale. Pass null to hide the banner.
@@ -214,8 +226,11 @@ async function refresh() {
 			return;
 		}
 		const missing = !session.version;
-		if ([403, 404].includes(error.status) && !missing) {
+		// SQLSTATE class 22 means that the server rejected a value, which came from the address.
+		const invalid = error.code?.startsWith('22') && screenData?.address !== address;
+		if (([403, 404].includes(error.status) || invalid) && !missing) {
 			const forbidden = error.status === 403;
+			const verdict = invalid ? 'Invalid address or filter' : 'Not found';
 			renderScreen(
 				pageHeader(null, screen.title),
 				h(
@@ -228,7 +243,7 @@ async function refresh() {
 								'A queue owner can grant access, for example: ',
 								code(grantStatement('mail')),
 							)
-						: emptyState('search', `Not found: ${error.message}.`),
+						: emptyState('search', `${verdict}: ${error.message}.`, error.hint),
 				),
 			);
 			return;
@@ -289,6 +304,8 @@ byId('sign-out').addEventListener('click', async () => {
 document.addEventListener('click', (event) => {
 	const action = event.target.closest?.('button')?.onAction;
 	if (!byId('account').contains(event.target)) byId('account').open = false;
+	// A link to the current address causes no hashchange event.
+	if (event.target.closest?.('a')?.href === location.href) scrollToAnchor();
 	if (typeof action === 'function') {
 		action(refresh);
 		draw();
@@ -321,7 +338,10 @@ document.addEventListener('keydown', (event) => {
 
 byId('search').onSubmit = () => {
 	const word = byId('word').value.trim();
-	if (word) location.hash = `#search/${encodeURIComponent(word)}`;
+	if (!word) return;
+	const previous = location.hash;
+	location.hash = `#search/${encodeURIComponent(word)}`;
+	if (location.hash === previous) refresh();
 };
 
 byId('zone').append(...[...new Set([browserZone, 'UTC'])].map((name) => h('option', null, name)));

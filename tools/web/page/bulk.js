@@ -2,7 +2,8 @@
 //
 // The page first collects the IDs, then asks for confirmation with the exact count, and then sends
 // them in batches. Jobs that arrive later are therefore left alone, and a retried job that fails
-// again is not retried twice. The server rechecks each job's state when its batch arrives.
+// again is not retried twice. The dialog can stay open for long, so after the confirmation we drop
+// the jobs that no longer match. The server rechecks each job's state when its batch arrives.
 
 import {
 	actionButton,
@@ -19,6 +20,7 @@ import { formatNumber, pluralize, sum } from './format.js';
 const BATCH_SIZE = 500;
 const LOCK_ERRORS = ['55P03', '40P01']; // lock timeout and deadlock
 const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
+const UNFINISHED = [...WAITING, 'active'];
 
 const byId = (id) => document.getElementById(id);
 
@@ -49,7 +51,7 @@ const OPERATIONS = {
 		icon: 'cancelled',
 		style: 'danger',
 		order: dependentsFirst,
-		states: [...WAITING, 'active'],
+		states: UNFINISHED,
 		rule: 'because finished and dead jobs cannot be cancelled',
 		about: CONFIRMATION_TEXT.cancel,
 	},
@@ -66,12 +68,12 @@ const OPERATIONS = {
 	},
 };
 
-// Yields the jobs that match any of these list_jobs filters, a page at a time.
-export async function* matchingJobs(filters) {
+// Yields the jobs that match any of these filters, a page at a time.
+export async function* matchingJobs(filters, statement = 'list_jobs') {
 	for (const filter of filters) {
 		let start_after;
 		do {
-			const { rows } = await fetchRows('list_jobs', { ...filter, start_after, bulk: true });
+			const { rows } = await fetchRows(statement, { ...filter, start_after, bulk: true });
 			start_after = rows.at(-1)?.next;
 			yield rows.filter((row) => row.id);
 		} while (start_after);
@@ -80,7 +82,9 @@ export async function* matchingJobs(filters) {
 
 // The states that an operation applies to within a selection.
 const applicableStates = (operation, { state = 'all' }) =>
-	operation.states.filter((one) => state === 'all' || one === state);
+	operation.states.filter((one) =>
+		state === 'unfinished' ? UNFINISHED.includes(one) : state === 'all' || one === state,
+	);
 
 function showText(...sentences) {
 	byId('question-text').textContent = escapeInvisible(sentences.filter(Boolean).join(' '));
@@ -88,6 +92,7 @@ function showText(...sentences) {
 
 // Returns the reason why the operation must skip this job, or null if the job is eligible.
 function skipReason(operation, job) {
+	if (!job.queue) return 'because they no longer exist or you cannot read them';
 	if (!hasPrivilege(job.queue, 'manage')) return 'because you lack the manage privilege';
 	if (!operation.states.includes(job.state)) return operation.rule;
 	if (operation !== OPERATIONS.retry) return null;
@@ -135,6 +140,7 @@ function confirmOperation(operation, selection, { ids, states, skips }) {
 		!none &&
 			`Affected: ${states.map(([state, n]) => `${formatNumber(n)} ${state}`).join(', ')}.`,
 		!none && operation.about,
+		!none && selection.warning,
 		...skips.map(([reason, n]) => `${pluralize(n, 'job')} will be skipped, ${reason}.`),
 	);
 	byId('progress').hidden = true;
@@ -154,16 +160,14 @@ async function sendBatch(operation, values) {
 
 // Sends batches until done, stopped by the user or interrupted by an error, and reports the result.
 // After a lock conflict, the batch size shrinks to isolate the locked job, which is then skipped.
-async function applyInBatches(operation, selection, { ids, skips }, isOpen) {
+// `stale` is the number of confirmed jobs that were dropped because they no longer match.
+async function applyInBatches(operation, selection, { ids, skips }, stale, isOpen) {
 	const states = applicableStates(operation, selection);
 	let size = BATCH_SIZE;
 	let sent = 0;
 	let changed = 0;
 	let failure = '';
 	Object.assign(byId('progress'), { hidden: false, max: ids.length });
-	byId('no').textContent = 'Stop';
-	byId('no').focus();
-	byId('yes').disabled = true;
 	try {
 		while (sent < ids.length && isOpen()) {
 			const job_ids = ids.slice(sent, sent + size);
@@ -181,12 +185,13 @@ async function applyInBatches(operation, selection, { ids, skips }, isOpen) {
 	} catch (error) {
 		failure = describeError(error, { call: operation.call, label: operation.verb });
 	}
-	const skipped = sum(skips, ([, n]) => n) + sent - changed;
+	const missed = stale + sent - changed;
+	const skipped = sum(skips, ([, n]) => n) + missed;
 	const outcome = [
 		`${operation.past} ${pluralize(changed, 'job')}.`,
 		skipped > 0 && `Skipped ${pluralize(skipped, 'job')}.`,
-		sent > changed &&
-			`Of those, ${formatNumber(sent - changed)} changed state in the meantime ` +
+		missed > 0 &&
+			`Of those, ${formatNumber(missed)} changed state in the meantime ` +
 				`or hit a lock or key conflict.`,
 		sent < ids.length && `Stopped with ${pluralize(ids.length - sent, 'job')} left.`,
 	];
@@ -202,7 +207,14 @@ async function perform(operation, selection) {
 	try {
 		const found = await collectJobs(operation, selection, isOpen);
 		if (!found || !(await confirmOperation(operation, selection, found))) return false;
-		await applyInBatches(operation, selection, found, isOpen);
+		byId('no').textContent = 'Stop';
+		byId('no').focus();
+		const current = await collectJobs(operation, selection, isOpen);
+		if (!current) return false;
+		const confirmed = new Set(found.ids);
+		const ids = current.ids.filter((id) => confirmed.has(id));
+		const stale = confirmed.size - ids.length;
+		await applyInBatches(operation, selection, { ...found, ids }, stale, isOpen);
 		return true;
 	} catch (error) {
 		showToast('', describeError(error, { call: operation.call, label: verb }));
@@ -215,15 +227,21 @@ async function perform(operation, selection) {
 // Returns the button for a bulk operation (retry, cancel or delete). A selection's properties are:
 //
 // - queues: the names of the queues it covers
-// - state: the state that the jobs must still be in (default: "all")
+// - state: the state that the jobs must still be in, or "unfinished" (default: "all")
 // - description: a human-readable summary of the filters
+// - warning: an optional sentence for the confirmation dialog
 // - pages: a function that returns an async iterator over arrays of jobs. Each job has an id, a
 //   queue, a state, a retryable flag, and optionally a failed_differently flag
-export function bulkButton(name, selection, label = `${OPERATIONS[name].verb} all`) {
+export function bulkButton(
+	name,
+	selection,
+	label = `${OPERATIONS[name].verb} all`,
+	style = OPERATIONS[name].style,
+) {
 	const operation = OPERATIONS[name];
 	const queue = selection.queues.find((one) => hasPrivilege(one, 'manage'));
 	if (!queue || applicableStates(operation, selection).length === 0) return null;
-	const { call, icon, style } = operation;
+	const { call, icon } = operation;
 	return actionButton(label, {
 		call,
 		icon,

@@ -3,7 +3,7 @@
 // rest have no queue, and are reported as "waiting" if they haven't finished.
 
 import { actionButton } from './actions.js';
-import { queueUrl } from './urls.js';
+import { membersUrl, queueUrl } from './urls.js';
 import { h } from './dom.js';
 import { retriedMessage } from './fixes.js';
 import { formatCapped, formatList, formatNumber, pluralize, sum } from './format.js';
@@ -91,10 +91,7 @@ export function childPanel(job, { children, reasons }) {
 		.filter(([, n]) => n > 0);
 	const distinct = (key) => [...new Set(children.map((c) => c[key]).filter(Boolean))];
 	const [names, queues] = [distinct('name'), distinct('queue')];
-	const stateUrl = (state) =>
-		queues.length === 1 &&
-		!['waiting', 'deleted'].includes(state) &&
-		queueUrl(queues[0], state, { name: names.length === 1 && names[0] });
+	const label = (state) => (state === 'waiting' ? 'unfinished' : state);
 	return [
 		h(
 			'header',
@@ -125,10 +122,10 @@ export function childPanel(job, { children, reasons }) {
 						null,
 						stateIcon(state),
 						h(
-							stateUrl(state) ? 'a' : 'span',
-							{ href: stateUrl(state) },
+							'a',
+							{ href: membersUrl(job.id, label(state)) },
 							h('b', { class: 'num' }, formatCapped(n, hasMoreChildren(children))),
-							` ${state === 'waiting' ? 'unfinished' : state}`,
+							` ${label(state)}`,
 						),
 					),
 				),

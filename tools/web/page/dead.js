@@ -1,11 +1,12 @@
 // The Dead jobs screen. Jobs are grouped by queue and error kind, so each cause appears once.
 
-import { actionButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl } from './urls.js';
 import { fetchRows } from './api.js';
+import { bulkButton } from './bulk.js';
 import { h } from './dom.js';
-import { CONFIRMATION_TEXT, retriedMessage } from './fixes.js';
+import { CONFIRMATION_TEXT } from './fixes.js';
 import { formatNumber, pluralize, relativeTime, sum } from './format.js';
+import { jobSelection } from './jobs.js';
 import {
 	actionColumn,
 	code,
@@ -21,27 +22,16 @@ import {
 
 const COUNT_LIMIT = 1000; // the server caps counts at this value
 
-// Retried jobs can fail again while we're still sending batches. To avoid looping forever, cap the
-// total at the current number of dead jobs.
-function retryButton(e, queues) {
+function retryButton(e) {
 	const all = e.jobs >= COUNT_LIMIT;
 	const retryable = e.jobs - e.outdated;
 	if (!all && retryable === 0) return null;
 	const jobs = all ? 'all jobs' : pluralize(retryable, 'job');
-	return actionButton(`Retry ${jobs}`, {
-		call: 'redrive',
-		values: { queue: e.queue, error_kind: e.error_kind },
-		queue: e.queue,
-		done: retriedMessage,
-		total: all
-			? Math.max(COUNT_LIMIT, queues.find((q) => q.queue === e.queue)?.dead ?? 0)
-			: retryable,
-		prompt: all || retryable > 100 ? `Retry ${jobs} in ${e.queue} with this error?` : null,
-		about: e.error_kind,
-	});
+	const selection = jobSelection(e.queue, 'dead', { error_kind: e.error_kind });
+	return bulkButton('retry', selection, `Retry ${jobs}`);
 }
 
-function errorTable(errors, { at, queues }) {
+function errorTable(errors, { at }) {
 	const queue = (e) => nameLabel(e.queue, queueUrl(e.queue, 'dead'), 'link');
 	return table(
 		'Dead jobs',
@@ -74,7 +64,7 @@ function errorTable(errors, { at, queues }) {
 							href: queueUrl(e.queue, 'dead', { error_kind: e.error_kind }),
 							title: e.error,
 						},
-						code(e.error ?? e.error_kind),
+						code(e.error === '' ? '(no error message)' : (e.error ?? e.error_kind)),
 					),
 					mobileOnly(queue(e), ', ', relativeTime(e.last_finished_at, at)),
 				],
@@ -91,7 +81,7 @@ function errorTable(errors, { at, queues }) {
 				class: 'num wide',
 				cell: (e) => relativeTime(e.last_finished_at, at),
 			},
-			actionColumn((e) => retryButton(e, queues)),
+			actionColumn(retryButton),
 		],
 		errors,
 		(e) => JSON.stringify([e.queue, e.error_kind]),

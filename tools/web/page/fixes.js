@@ -164,21 +164,8 @@ export function fixButton(p, style) {
 			return makeButton(`Resume ${key}`, scheduleResumedMessage(key));
 		case 'start_handlers':
 			return makeButton('Start handlers', 'Started in-database handlers.');
-		case 'redrive': {
-			const jobs = parseJobIds(values).length;
-			if (jobs > 0) return retry(`Retry ${pluralize(jobs, 'job')}`, retriedMessage);
-			const { error_kind, max_jobs } = JSON.parse(values);
-			return makeButton('Retry all with this error', retriedMessage, {
-				values: { queue, error_kind },
-				total: max_jobs,
-				prompt: `Retry all dead jobs in ${queue} with this error?`,
-				about: p.needs_decision
-					? renderMessage(p.message)
-					: 'This includes dead jobs reported under a group or schedule problem. ' +
-						'Outdated jobs (cancelled, expired or superseded) are skipped. ' +
-						CONFIRMATION_TEXT.retry,
-			});
-		}
+		case 'redrive':
+			return retry(`Retry ${pluralize(parseJobIds(values).length, 'job')}`, retriedMessage);
 		case 'unblock_group':
 			return retry(
 				'Retry 1 job',

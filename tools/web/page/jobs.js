@@ -27,6 +27,7 @@ import {
 	mobileOnly,
 	nameLabel,
 	orDash,
+	reasonRow,
 	stateIcon,
 	stateLabel,
 	table,
@@ -57,15 +58,49 @@ const TIME_COLUMNS = {
 	dead: ['Failed', (job) => timeElement(job.finished_at)],
 };
 
+// The filters in the URL that the list_jobs statement takes unchanged.
+const PLAIN_FILTERS = ['name', 'unnamed', 'group_key', 'error_kind', 'problem', 'except_errors'];
+
+const PROBLEM_FILTERS = new Map([
+	['no_handler', 'for which a worker had no handler'],
+	['no_transaction', 'for which a worker could not begin a transaction'],
+	['retrying_jobs', 'that have failed and are being retried'],
+	['dead_jobs', 'that need attention and are not reported under a group or schedule'],
+]);
+
 // Converts the filters in the URL to arguments for the list_jobs statement.
-const buildFilter = (queue, state, { name, group_key, error_kind, has }) => ({
+const buildFilter = (queue, state, { has, ...values }) => ({
 	queue,
 	state,
-	name,
-	group_key,
-	error_kind,
+	...Object.fromEntries(PLAIN_FILTERS.map((key) => [key, values[key]])),
 	...payloadFilter(has),
 });
+
+// Describes the filters that only links can set, because the form has no fields for them.
+const describeLinkFilters = ({ unnamed, problem, except_errors }) =>
+	[
+		unnamed && 'without a name',
+		problem && (PROBLEM_FILTERS.get(problem) ?? `with the problem “${problem}”`),
+		except_errors && 'apart from those with the most common errors',
+	].filter(Boolean);
+
+// Describes the jobs on all pages of a queue's list, for bulkButton().
+export function jobSelection(queue, state, values) {
+	const conditions = [
+		`${state} jobs in ${queue}`,
+		values.name && `named ${values.name}`,
+		values.group_key && `in group ${values.group_key}`,
+		values.error_kind && `with an error like “${values.error_kind}”`,
+		values.has && `whose ${describePayloadFilter(values.has)}`,
+		...describeLinkFilters(values),
+	];
+	return {
+		queues: [queue],
+		state,
+		description: conditions.filter(Boolean).join(', '),
+		pages: () => matchingJobs([buildFilter(queue, state, values)]),
+	};
+}
 
 // Loads a page of jobs. For pending and suspended jobs, also loads what they are waiting for.
 export async function loadJobs(queue, state, values) {
@@ -157,23 +192,22 @@ function selectedButtons(queue, found) {
 }
 
 // Returns the bulk action buttons, which apply to matching jobs on all pages.
-function matchingButtons(queue, state, values) {
-	const conditions = [
-		`${state} jobs in ${queue}`,
-		values.name && `named ${values.name}`,
-		values.group_key && `in group ${values.group_key}`,
-		values.error_kind && `with an error like “${values.error_kind}”`,
-		values.has && `whose ${describePayloadFilter(values.has)}`,
-	];
-	return h(
+const matchingButtons = (queue, state, values) =>
+	h(
 		'div',
 		{ class: 'actions push', 'data-key': 'matching' },
-		bulkButtons({
-			queues: [queue],
-			state,
-			description: conditions.filter(Boolean).join(', '),
-			pages: () => matchingJobs([buildFilter(queue, state, values)]),
-		}),
+		bulkButtons(jobSelection(queue, state, values)),
+	);
+
+function linkFilterNotice(queue, state, values) {
+	const conditions = describeLinkFilters(values);
+	return (
+		conditions.length > 0 &&
+		reasonRow(
+			'notice',
+			`Showing only jobs ${conditions.join(', ')}.`,
+			h('a', { class: 'link', href: queueUrl(queue, state) }, 'Clear filters'),
+		)
 	);
 }
 
@@ -184,7 +218,14 @@ function filterForm(queue, state, values) {
 		{
 			'data-own': location.hash,
 			onSubmit: (form) => {
-				location.hash = queueUrl(queue, state, Object.fromEntries(new FormData(form)));
+				const typed = Object.fromEntries(new FormData(form));
+				const unnamed = !typed.name && values.unnamed;
+				location.hash = queueUrl(queue, state, {
+					...values,
+					...typed,
+					unnamed,
+					start_after: '',
+				});
 			},
 		},
 		input('Name', 'name'),
@@ -246,7 +287,7 @@ export function jobTable(jobs, state, at, queue) {
 			{
 				head: 'Attempts',
 				class: 'num wide',
-				cell: (job) => `${job.attempt} of ${job.max_attempts}`,
+				cell: (job) => orDash(job.max_attempts && `${job.attempt} of ${job.max_attempts}`),
 			},
 			state === 'active' && {
 				head: 'Worker',
@@ -281,18 +322,24 @@ export function jobTable(jobs, state, at, queue) {
 	);
 }
 
+// Returns the links to the first and next pages. `pageUrl` returns the URL for a cursor.
+export function pageLinks(start_after, next, pageUrl) {
+	const link = (label, cursor) => h('a', { class: 'button', href: pageUrl(cursor) }, label);
+	return h(
+		'div',
+		{ class: 'actions push' },
+		start_after && link('First', ''),
+		next && link('Next', next),
+	);
+}
+
+const hasFilters = (values) => Object.keys(values).some((key) => key !== 'start_after');
+
 function footer(q, state, values, { at, jobs }) {
 	const found = jobs.filter((job) => job.id).length;
 	const last = jobs.at(-1);
-	const filtered = Object.keys(values).some((key) => key !== 'start_after');
 	const kept = state === 'dead' ? q.keep_dead : FINISHED.includes(state) && q.keep_completed;
 	const order = state === 'dead' ? 'newest first' : 'highest ID first';
-	const link = (label, start_after) =>
-		h(
-			'a',
-			{ class: 'button', href: queueUrl(q.queue, state, { ...values, start_after }) },
-			label,
-		);
 	return (
 		(last || values.start_after) &&
 		h(
@@ -301,7 +348,7 @@ function footer(q, state, values, { at, jobs }) {
 			h(
 				'p',
 				null,
-				q[state] > found && !filtered
+				q[state] > found && !hasFilters(values)
 					? `${formatNumber(found)} of ${pluralize(q[state], `${state} job`)}`
 					: pluralize(found, state === 'all' ? 'job' : `${state} job`) +
 							(last?.next || values.start_after ? ' on this page' : ''),
@@ -317,11 +364,8 @@ function footer(q, state, values, { at, jobs }) {
 				state === 'dead' &&
 					h('a', { href: screenUrl('dead', { queue: q.queue }) }, 'Group by error'),
 			),
-			h(
-				'div',
-				{ class: 'actions push' },
-				values.start_after && link('First', ''),
-				last?.next && link('Next', last.next),
+			pageLinks(values.start_after, last?.next, (start_after) =>
+				queueUrl(q.queue, state, { ...values, start_after }),
 			),
 		)
 	);
@@ -334,8 +378,11 @@ export function jobList(q, state, values, data) {
 		if (!found.some((job) => job.id === id)) selectedIds.delete(id);
 	}
 	// Preserve the filters when switching tabs, except for those that are specific to one state.
-	const kept = { ...values, start_after: '', error_kind: '' };
-	const filtered = Object.keys(values).length > 0;
+	const kept = { ...values, start_after: '', error_kind: '', except_errors: '' };
+	if (kept.problem === 'dead_jobs') kept.problem = '';
+	const filtered = hasFilters(values);
+	// The queue's counts ignore the filters, so they would not match the lists behind the tabs.
+	const showsCounts = !Object.values(kept).some(Boolean);
 	const emptyText =
 		data.jobs.length > 0
 			? 'No matches in the jobs searched so far.'
@@ -360,7 +407,7 @@ export function jobList(q, state, values, data) {
 					key !== 'all' && stateIcon(key),
 					capitalize(key),
 					' ',
-					key in q && h('span', { class: 'count' }, formatNumber(q[key])),
+					showsCounts && key in q && h('span', { class: 'count' }, formatNumber(q[key])),
 				),
 			),
 		),
@@ -375,6 +422,7 @@ export function jobList(q, state, values, data) {
 						matchingButtons(q.queue, state, values),
 			session.payloads && syntaxHelp(),
 		),
+		linkFilterNotice(q.queue, state, values),
 		found.length > 0
 			? jobTable(found, state in TIME_COLUMNS ? state : 'completed', data.at, q.queue)
 			: emptyState(

@@ -1,7 +1,7 @@
 // Run time and failure statistics by job name, for one queue or all queues.
 
 import { viewButton } from './actions.js';
-import { queueUrl } from './urls.js';
+import { nameFilter, queueUrl } from './urls.js';
 import { h } from './dom.js';
 import { rangeName, rangeSeconds } from './flow.js';
 import {
@@ -94,9 +94,7 @@ function nameTable(names, queues) {
 				head: 'Name',
 				main: true,
 				cell: (n) => [
-					n.key
-						? jobName(n.key, queueUrl(n.queue, 'all', { name: n.key }))
-						: faint('no name'),
+					jobName(n.key ?? '(no name)', queueUrl(n.queue, 'all', nameFilter(n.key))),
 					' ',
 					n.slower && badge('warning', `slower ${n.slower}`),
 					withQueue && mobileOnly(queue(n)),

@@ -1,8 +1,9 @@
 // Renders the rows from problems(), each with its cause, its impact and a button to fix it.
 
-import { queueUrl } from './urls.js';
+import { problemJobs, queueUrl } from './urls.js';
+import { bulkButton } from './bulk.js';
 import { h } from './dom.js';
-import { fixButton, fixCommand } from './fixes.js';
+import { fixButton, fixCommand, parseJobIds } from './fixes.js';
 import { backlogGrowth } from './flow.js';
 import {
 	epochSeconds,
@@ -12,6 +13,7 @@ import {
 	pluralize,
 	renderMessage,
 } from './format.js';
+import { jobSelection } from './jobs.js';
 import { badge, buttonGroup, code, joinWithDots } from './components.js';
 
 // For these kinds, began_at is when the oldest job became ready, not when the problem started.
@@ -138,7 +140,7 @@ export function problemDetail(p, workers = []) {
 	if (p.summary) return `You need the read privilege on queue "${p.queue}" to see details.`;
 	const lastError = p.error && [' Last error: ', code(p.error)];
 	const job = h('a', { href: `#job/${p.job_id}` }, `Job ${p.job_id}`);
-	const viewJobs = (filter) => h('a', { href: queueUrl(p.queue, '', filter) }, 'View jobs');
+	const viewJobs = h('a', { href: queueUrl(p.queue, ...problemJobs(p)) }, 'View jobs');
 	switch (p.kind) {
 		case 'silent_worker': {
 			const idle = workers.find((w) => w.queue === p.queue && w.state === 'idle');
@@ -156,27 +158,16 @@ export function problemDetail(p, workers = []) {
 			return [
 				p.error && ['For example, ', code(p.error), '. '],
 				`The most recent job failed at ${formatMinute(p.last_at)}. `,
-				h(
-					'a',
-					{ href: queueUrl(p.queue, 'dead', { error_kind: p.error_kind }) },
-					'View jobs',
-				),
+				viewJobs,
 			];
 		case 'retrying_jobs':
-			return [
-				renderMessage(p.message),
-				lastError,
-				' ',
-				p.job_id && [job, ' · '],
-				h('a', { href: queueUrl(p.queue, 'delayed') }, 'View jobs'),
-			];
+			return [renderMessage(p.message), lastError, ' ', p.job_id && [job, ' · '], viewJobs];
 		case 'group_retrying':
 		case 'backlog':
 		case 'no_handler':
 		case 'no_transaction': {
-			const filter = p.kind.startsWith('no_') ? { name: p.key } : { group_key: p.key };
 			const hasJobLink = p.job_id && p.kind !== 'group_retrying'; // its message has one
-			const links = [hasJobLink && [' ', job, ' ·'], p.key && [' ', viewJobs(filter)]];
+			const links = [hasJobLink && [' ', job, ' ·'], ' ', viewJobs];
 			return [renderMessage(p.message), lastError, links];
 		}
 		case 'queue_paused':
@@ -192,6 +183,16 @@ export function problemDetail(p, workers = []) {
 		default:
 			return [renderMessage(p.message), lastError, fixCommand(p)];
 	}
+}
+
+// Returns the button that fixes a problem. If the fix selects dead jobs by their error, because
+// there are too many to name, the button retries the jobs on the problem's list.
+export function problemButton(p, style) {
+	if (p.fix_function !== 'redrive' || parseJobIds(p.fix_arguments).length > 0)
+		return fixButton(p, style);
+	const selection = jobSelection(p.queue, ...problemJobs(p));
+	const warning = p.needs_decision && p.message;
+	return bulkButton('retry', { ...selection, warning }, 'Retry all with this error', style);
 }
 
 function problemImpact(p, flow) {
@@ -256,7 +257,7 @@ export function problemList(problems, { at, workers, minutes }) {
 				title: problemTitle(p),
 				detail: problemDetail(p, workers),
 				effect: problemImpact(p, minutes?.get(p.queue)),
-				buttons: fixButton(p, (i === 0 && 'primary') || ''),
+				buttons: problemButton(p, (i === 0 && 'primary') || ''),
 			}),
 		),
 	);

@@ -4,7 +4,7 @@ import { actionButton, noAccessPanel } from './actions.js';
 import { parseQuery } from './urls.js';
 import { fetchCached, fetchRows, lacksAccess } from './api.js';
 import { h } from './dom.js';
-import { CONFIRMATION_TEXT, enqueuedMessage, fixButton } from './fixes.js';
+import { enqueuedMessage, fixButton } from './fixes.js';
 import {
 	backlogGrowth,
 	chartRestartNotice,
@@ -47,7 +47,7 @@ import {
 	segmentedMeter,
 	tile,
 } from './components.js';
-import { problemDetail, problemTitle } from './problems.js';
+import { problemButton, problemDetail, problemTitle } from './problems.js';
 
 // Returns a Pause or Resume button. The icon-only variant, used in tables, skips the dialog.
 export function pauseButton({ queue, paused }, iconOnly) {
@@ -154,28 +154,6 @@ function limitsButton(q) {
 	});
 }
 
-// Returns a button that deletes all jobs in `state`, up to the number that the user confirmed.
-function purgeButton(q, state) {
-	const total = q[state];
-	const jobs = pluralize(total, `${state} job`);
-	return (
-		total > 0 &&
-		state !== 'active' &&
-		actionButton('Purge', {
-			call: 'purge_queue',
-			values: { queue: q.queue, states: [state] },
-			queue: q.queue,
-			total,
-			style: 'danger',
-			icon: 'trash',
-			prompt: `Delete ${jobs} from ${q.queue}?`,
-			about: `Filters are ignored. ${CONFIRMATION_TEXT.delete}`,
-			confirmLabel: `Delete ${jobs}`,
-			done: (n) => `Deleted ${pluralize(n, 'job')}.`,
-		})
-	);
-}
-
 // Explains why jobs are waiting, based on the queue's problems, the explain_queue() output, and any
 // groups that are at their concurrency limit.
 function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, workers }) {
@@ -190,7 +168,7 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 				p.severity,
 				p.summary ? problemTitle(p) : `${problemTitle(p)}.`,
 				problemDetail(p, workers),
-				fixButton(p, i === 0 ? 'primary' : ''),
+				problemButton(p, i === 0 ? 'primary' : ''),
 			),
 		),
 		...others.map((r) =>
@@ -321,6 +299,7 @@ export default {
 	menu: 'overview',
 	// Preserve the scroll position when switching tabs or pages within the same queue.
 	place: (queue) => queue,
+	anchor: (queue, state) => state && '[data-key=jobs]',
 	async load(queue, state, query) {
 		const reads = !lacksAccess(queue, 'reads');
 		const [jobs, reasons, workers, flows, names, groups] = await Promise.all([
@@ -361,12 +340,7 @@ export default {
 					`lease ${formatDuration(q.lease)}`,
 				),
 				rangeSwitch(),
-				buttonGroup(
-					enqueueButton(q),
-					limitsButton(q),
-					pauseButton(q),
-					purgeButton(q, state || 'all'),
-				),
+				buttonGroup(enqueueButton(q), limitsButton(q), pauseButton(q)),
 			),
 			h(
 				'section',

@@ -1,4 +1,4 @@
-// The Search screen. Finds matching queues, keys and other names, and jobs by name or payload.
+// The Search screen. Finds queues, keys and other names, and jobs by name, key or payload.
 
 import { noAccessPanel, viewButton } from './actions.js';
 import { queueUrl, screenUrl } from './urls.js';
@@ -14,6 +14,8 @@ const KIND_LABELS = {
 	job: 'Job',
 	queue: 'Queue',
 	unique_key: 'Unique key',
+	dead_key: 'Unique key of a dead job',
+	reserved_key: 'Reserved unique key',
 	group: 'Group',
 	worker: 'Worker',
 	schedule: 'Schedule',
@@ -44,7 +46,7 @@ function resultLink(found) {
 		case 'name':
 			return jobName(found.key, queueUrl(found.queue, 'all', { name: found.key }), 'link');
 		default:
-			return nameLabel(found.key ?? found.id, `#job/${found.id}`, 'link');
+			return nameLabel(found.unique_key ?? found.id, `#job/${found.id}`, 'link');
 	}
 }
 
@@ -53,7 +55,9 @@ function resultLink(found) {
 // in `failed`.
 async function beginSearch(word) {
 	const queues = (await fetchRows('queues')).rows.filter((q) => q.reads);
-	const filters = [session.payloads && payloadFilter(word), { name: word }].filter(Boolean);
+	const filters = [session.payloads && payloadFilter(word), { name_or_key: word }].filter(
+		Boolean,
+	);
 	const all = filters.flatMap((filter) =>
 		queues.map(({ queue }) => ({ queue, state: 'all', ...filter })),
 	);
@@ -92,7 +96,7 @@ function resultCount(rows, { left, jobs, failed }) {
 function jobPanel(search, at, word) {
 	const { all, left, jobs, failed } = search;
 	const byPayload = session.payloads ? `whose ${describePayloadFilter(word)}, or ` : '';
-	const about = `${byPayload}whose name is “${word}”`;
+	const about = `${byPayload}whose name or unique key is “${word}”`;
 	const selection = {
 		queues: all.map((values) => values.queue),
 		description: `jobs in any queue ${about}`,
@@ -117,7 +121,8 @@ function jobPanel(search, at, word) {
 					left.length + failed.size > 0
 						? 'No matches in the jobs searched so far.'
 						: 'No matching jobs.',
-					'Finished jobs are searchable until their retention period ends.',
+					'Finished jobs are searchable until their retention period ends. ' +
+						'To find one by its unique key, enter the whole key.',
 				),
 		[...failed].map(([queue, why]) => h('footer', null, `Could not search ${queue}: ${why}`)),
 		left.length > 0 &&
@@ -135,15 +140,19 @@ function jobPanel(search, at, word) {
 export default {
 	title: 'Search',
 	once: true,
-	async load(word) {
+	async load(word = '') {
 		const earlier = searchToResume;
 		searchToResume = null;
-		const { rows } = await fetchRows('search', { word });
+		const found = (await fetchRows('search', { word })).rows;
+		// An unfinished or dead job can also have reserved its key.
+		const rows = found.filter(
+			(row) => row.kind !== 'reserved_key' || found.find(({ id }) => id === row.id) === row,
+		);
 		const search = earlier ? structuredClone(earlier) : await beginSearch(word);
 		return { rows, search: await searchRound(search) };
 	},
-	draw: ({ at, rows, search, queues }, word) => [
-		pageHeader(null, `Search: ${word}`, resultCount(rows, search)),
+	draw: ({ at, rows, search, queues }, word = '') => [
+		pageHeader(at, `Search: ${word}`, resultCount(rows, search)),
 		session.payloads && syntaxHelp(),
 		noAccessPanel(
 			'jobs and groups',

@@ -112,9 +112,9 @@ export function masked(row) {
 		else if (value && TEXT_COLUMNS.includes(column)) shown[column] = maskedText(value);
 	}
 	// error_kind is used in URLs and as a server-side filter, where a masked value wouldn't match.
-	// If it might contain a secret, use its hash instead.
+	// If it might contain a secret, or is empty and so would be left out, use its hash instead.
 	const kind = row.error_kind;
-	if (kind && (shown.error !== row.error || maskedText(kind) !== kind))
+	if (kind === '' || (kind && (shown.error !== row.error || maskedText(kind) !== kind)))
 		shown.error_kind = row.error_hash;
 	return shown;
 }

@@ -7,10 +7,49 @@ const toQuery = (values) =>
 
 export const parseQuery = (query) => Object.fromEntries(new URLSearchParams(query));
 
-// Returns the URL for a queue's screen. If `state` is omitted, it lists jobs in all states.
+// Decodes one part of an address. A stray % that someone typed is taken literally.
+export function decodePart(part) {
+	try {
+		return decodeURIComponent(part);
+	} catch {
+		return part;
+	}
+}
+
+const toAddress = (...parts) => '#' + parts.map(encodeURIComponent).join('/').replace(/\/+$/, '');
+
+// Returns the URL for a queue's screen. With a `state`, the screen opens at its job list.
 export const queueUrl = (queue, state = '', values = {}) =>
-	'#' +
-	['queue', queue, state, toQuery(values)].map(encodeURIComponent).join('/').replace(/\/+$/, '');
+	toAddress('queue', queue, state, toQuery(values));
+
+export const membersUrl = (id, state, start_after = '') =>
+	toAddress('members', id, state, start_after);
+
+// Returns the filter for jobs with this name, or for unnamed jobs if it is null.
+export const nameFilter = (name) => (name ? { name } : { unnamed: true });
+
+// Returns the [state, filters] of the job list that holds the jobs counted by a problems() row.
+export function problemJobs(p) {
+	const problem = p.kind;
+	switch (problem) {
+		case 'dead_jobs':
+			return [
+				'dead',
+				p.error_kind
+					? { problem, error_kind: p.error_kind }
+					: { problem, except_errors: p.except_errors },
+			];
+		case 'no_handler':
+		case 'no_transaction':
+			return ['all', { problem, ...nameFilter(p.key) }];
+		case 'retrying_jobs':
+			return ['all', { problem }];
+		case 'group_retrying':
+			return ['ready', { group_key: p.key }];
+		default:
+			return ['ready', {}];
+	}
+}
 
 // Returns the URL for a screen, with `values` as its filters.
 export const screenUrl = (screen, values) => `#${screen}/${encodeURIComponent(toQuery(values))}`;

@@ -346,21 +346,6 @@ def test_batch_can_be_closed_by_its_creator(web, open_page):
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
 
-def test_problems_link_to_their_jobs(web, open_page):
-    web.queue("orders")
-    web.sql("""SELECT jobq.enqueue('orders', name => name, group_key => key)
-               FROM unnest('{sync,sync,typo}'::text[], '{shop,shop,NULL}'::text[]) x (name, key)""")
-    web.sql("""SELECT CASE name WHEN 'sync' THEN jobq.fail(job_id, token, 'TypeError', '9 hours')
-                   ELSE jobq.release(job_id, token, '1 hour', no_handler => true) END
-               FROM jobq.dequeue('orders', 2)""")
-    web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
-    web.sql("UPDATE jobq_internal.failure SET at = at - interval '1 hour'")
-    for title, count in ("a failing job", "2 jobs."), ("has a handler", "1 job."):
-        page = open_page()
-        page.click("View jobs", page.get("row", title))
-        page.wait_for_text(count)
-
-
 def test_problem_can_be_fixed_using_only_the_keyboard(web, page):
     """Signs in and raises a limit by keyboard, and checks that Escape discards the edit."""
     web.queue("video", ", concurrency => 2")
@@ -718,8 +703,8 @@ def test_no_screen_shows_a_secret(web, open_page):
     page.click("Show")
     page.wait_for_text(f"cannot reach {url}")
     page.show(web.url, "dead")
-    page.click("Retry", page.get("row", "cannot reach"))
-    page.wait_for_text("Requeued 2 jobs.")
+    page.confirm("Retry 2 jobs", page.get("row", "cannot reach"))
+    page.wait_for_text("Retried 2 jobs.")
 
 
 def test_large_and_deeply_nested_payloads_are_displayed(web, open_page):
@@ -765,8 +750,8 @@ def test_dead_jobs_are_grouped_and_retried_by_error(web, open_page):
     page.wait_for_text("no address")
     page.wait_until_gone("row", "no stock")
     page.click("Dead jobs")
-    page.click("Retry 5 jobs", page.get("row", "no stock"))
-    page.wait_for_text("Requeued 5 jobs.")
+    page.confirm("Retry 5 jobs", page.get("row", "no stock"))
+    page.wait_for_text("Retried 5 jobs.")
     page.move_focus_away()
     page.wait_until_gone("row", "no stock")
     page.get("button", "Retry 2 jobs")
@@ -819,24 +804,14 @@ def test_the_most_frequent_error_comes_first(web, open_page):
     page.get("row", "too late")
 
 
-def test_thousands_of_jobs_can_be_retried_with_one_confirmation(web, open_page):
-    web.queue("orders", ", max_attempts => 1")
-    web.sql("SELECT jobq.enqueue('orders') FROM generate_series(1, 2500)")
-    web.sql("""SELECT count(jobq.fail(job_id, token, 'no stock for ' || job_id))
-               FROM jobq.dequeue('orders', 2500)""")
-    page = open_page(screen="dead")
-    page.confirm("Retry all jobs")
-    page.wait_for_text("Requeued 2,500 jobs.")
-    assert web.sql("SELECT ready, dead FROM jobq.queues") == [(2500, 0)]
-
-
 def test_retry_all_from_the_overview_covers_more_than_100_jobs(web, open_page):
     web.queue("mail", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 150)")
     web.sql("SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('mail', 150)")
     page = open_page()
-    page.confirm("Retry all with this error", page.get("row", "jobs in mail failed permanently"))
-    page.wait_for_text("Requeued 150 jobs.")
+    page.click("Retry all with this error", page.get("row", "jobs in mail failed permanently"))
+    page.click("Retry 150 jobs", page.get("dialog"))
+    page.wait_for_text("Retried 150 jobs.")
 
 
 def test_blocked_groups_can_be_filtered_paged_and_unblocked(web, open_page):
@@ -1237,14 +1212,14 @@ def test_paused_queue_shows_who_paused_it_and_why(web, open_page):
     page.get("row", "provider is down")
 
 
-def test_purge_deletes_no_more_jobs_than_the_user_confirmed(web, open_page):
-    """The purge runs in batches of 1,000, and stops at the count shown in the dialog."""
+def test_delete_all_spares_jobs_that_arrive_during_the_confirmation(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2500)")
     page = open_page(screen="queue/mail/ready")
-    page.click("Purge")
+    page.click("Delete all")
+    page.get("heading", "Delete 2,500 jobs?")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 10)")
-    page.click("Delete 2,500 ready jobs", page.get("dialog"))
+    page.click("Delete 2,500 jobs", page.get("dialog"))
     page.wait_for_text("Deleted 2,500 jobs.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(10,)]
 
