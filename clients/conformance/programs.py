@@ -325,7 +325,7 @@ def program_of(label):
 
 
 def steps_running_at_abort(adapter):
-    """Returns the steps that started, but had not been saved when their job was aborted or killed."""
+    """Returns the steps that had started but were unsaved when their job was aborted or killed."""
     aborted, held, running = set(), set(), {}
     for message in adapter.messages:
         if message.get("event") == "aborted":

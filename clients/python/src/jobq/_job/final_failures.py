@@ -108,6 +108,6 @@ class FinalFailures:
             except Exception as save_error:
                 # If the step's own SQL error has aborted the transaction, report that error.
                 if sqlstate(save_error) == _IN_FAILED_TRANSACTION:
-                    raise_unchained(failure.original or error)
+                    raise_unchained(error if failure.original is None else failure.original)
                 raise
             failure.unsaved = None
