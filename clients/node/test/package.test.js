@@ -199,7 +199,7 @@ test('public objects and option lists match their declarations', async () => {
 	const job = jobq.defineJob('any', { queue: 'any' });
 	assert.deepEqual(declared('Definition'), members(job));
 	const run = new JobRun(['1', '1', 'any', {}, 1, 1, 1, null, { queue: 'any' }], 0);
-	assert.deepEqual(declared('Job'), members(createJob(run, null, {})));
+	assert.deepEqual(declared('Job'), members(createJob(run, null, { definition: {} })));
 	const db = { query: () => [{ value: '{}' }] };
 	for (const [name, call] of Object.entries({
 		DefineOptions: (options) => jobq.defineJob('any', options),

@@ -241,7 +241,7 @@ test('a progress update after the job commits is not treated as a lost lease', a
 	const results = new ResultWriter({ query }, { job: assert.fail }, {});
 	t.after(() => results.close());
 	const run = new JobRun(['1', '1'], 0);
-	createJob(run, results, {}).progress(1);
+	createJob(run, results, { definition: {} }).progress(1);
 	await results.flush(run);
 	assert.equal(query.mock.callCount(), 1);
 	assert.equal(run.abortReason, null);
@@ -254,7 +254,7 @@ test('finishing a job flushes throttled progress for that job only', async (t) =
 	t.after(() => results.close());
 	const [slow, quick] = ['1', '2'].map((id) => new JobRun([id, id], 0));
 	t.mock.method(performance, 'now', () => 0); // the throttle never expires
-	const job = createJob(slow, results, {});
+	const job = createJob(slow, results, { definition: {} });
 	job.progress(1);
 	await results.flush(slow);
 	job.progress(2);

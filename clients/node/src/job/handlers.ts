@@ -24,6 +24,9 @@ export interface Handler {
 	bulk?: BulkHandler;
 }
 
+// This is global for the same reason as SERIALIZE_CHILDREN.
+export const SERIALIZE_ROUND = Symbol.for('jobq.asRound');
+
 // A definition and its handler, as registered with one worker.
 export interface Registration extends Pick<DefineOptions<unknown>, 'queue' | 'parse' | 'backoff'> {
 	name: string;
@@ -31,7 +34,7 @@ export interface Registration extends Pick<DefineOptions<unknown>, 'queue' | 'pa
 	handler: Handler;
 	// Serializes the job's next round inside its enqueue middleware, and passes it to send(). The
 	// headers are null if there is no middleware that could have changed them.
-	serializeRound: <T>(
+	[SERIALIZE_ROUND]: <T>(
 		payload: unknown,
 		headers: Job['headers'],
 		send: (payload: string, headers: string | null) => Promise<T>,
