@@ -17,6 +17,7 @@
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
 
+#include "admin/actor.h"
 #include "admin/queues.h"
 #include "admin/redrive.h"
 #include "base/args.h"
@@ -209,14 +210,14 @@ set_group_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
 								  .argtypes = {INT4OID, TEXTOID}};
 	GroupRef group = begin_group_command(fcinfo, db);
 	Datum values[2] = {Int32GetDatum(group.queue->id), PointerGetDatum(group.key)};
-	const char *role = GetUserNameFromId(GetUserId(), false);
+	const char *actor = describe_actor(GetUserId());
 	SpiScope scope;
 	bool changed;
 
 	spi_begin(&scope);
 	changed = spi_run(paused ? &pause : &resume, values, NULL) > 0;
 	if (changed && paused)
-		record_pause(group.queue->id, group.key, role, NULL);
+		record_pause(group.queue->id, group.key, actor, NULL);
 	else if (changed)
 		delete_pause_record(group.queue->id, group.key);
 	if (!paused)

@@ -28,6 +28,7 @@
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 
+#include "admin/actor.h"
 #include "admin/orphans.h"
 #include "admin/queue_settings.h"
 #include "admin/queues.h"
@@ -802,7 +803,7 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
  * record is replaced only if a reason is given. Requires spi_begin().
  */
 void
-record_pause(int32 queue_id, const text *group_key, const char *role, const text *reason)
+record_pause(int32 queue_id, const text *group_key, const char *actor, const text *reason)
 {
 	static SpiStatement insert_stmt = {
 		.sql = "INSERT INTO jobq_internal.pause AS p (queue_id, group_key, since, paused_by,"
@@ -814,7 +815,7 @@ record_pause(int32 queue_id, const text *group_key, const char *role, const text
 		.nargs = 5,
 		.argtypes = {INT4OID, TEXTOID, TIMESTAMPTZOID, TEXTOID, TEXTOID}};
 	Datum values[] = {Int32GetDatum(queue_id), PointerGetDatum(group_key),
-					  TimestampTzGetDatum(clock_now()), CStringGetTextDatum(role),
+					  TimestampTzGetDatum(clock_now()), CStringGetTextDatum(actor),
 					  PointerGetDatum(reason)};
 	char nulls[] = {' ', group_key ? ' ' : 'n', ' ', ' ', reason ? ' ' : 'n'};
 
@@ -845,7 +846,7 @@ set_queue_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 		.expected = SPI_OK_UPDATE,
 		.nargs = 2,
 		.argtypes = {TEXTOID, BOOLOID}};
-	const char *role = GetUserNameFromId(GetUserId(), false);
+	const char *actor = describe_actor(GetUserId());
 	SpiScope scope;
 	Datum values[2];
 	int32 id;
@@ -862,7 +863,7 @@ set_queue_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 	values[1] = BoolGetDatum(paused);
 	spi_run(&update, values, NULL);
 	if (paused)
-		record_pause(id, NULL, role, reason);
+		record_pause(id, NULL, actor, reason);
 	else
 		delete_pause_record(id, NULL);
 	spi_end(&scope);

@@ -7,7 +7,7 @@
 extern void queue_lock_name(const text *name, LOCKMODE mode);
 extern void queue_lock_name_and_grants(const text *name);
 extern int32 queue_id_by_name(const text *name);
-extern void record_pause(int32 queue_id, const text *group_key, const char *role,
+extern void record_pause(int32 queue_id, const text *group_key, const char *actor,
 						 const text *reason);
 extern void delete_pause_record(int32 queue_id, const text *group_key);
 

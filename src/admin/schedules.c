@@ -19,6 +19,7 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
+#include "admin/actor.h"
 #include "admin/schedules.h"
 #include "base/args.h"
 #include "base/clock.h"
@@ -292,11 +293,11 @@ record_manual_action(const LockedSchedule *schedule, const SpiScope *scope, Time
 		.expected = SPI_OK_INSERT,
 		.nargs = 5,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID, TEXTOID, INT8OID, TEXTOID}};
-	const char *role = GetUserNameFromId(scope->userid, false);
+	const char *actor = describe_actor(scope->userid);
 	Datum values[] = {
 		schedule->name, TimestampTzGetDatum(now), CStringGetTextDatum(outcome),
 		Int64GetDatum(job_id),
-		CStringGetTextDatum(psprintf("%s by %s", job_id == 0 ? outcome : "run", role))};
+		CStringGetTextDatum(psprintf("%s by %s", job_id == 0 ? outcome : "run", actor))};
 
 	(void) spi_run(&insert_run, values, NULL);
 	schedule_trim_runs(schedule->name, schedule->version + 1, 1);

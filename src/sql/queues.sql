@@ -297,7 +297,8 @@ COMMENT ON COLUMN jobq.queues.privileges IS
 'Your privileges on the queue: any of `enqueue`, `consume`, `manage`, `read` and `own`.';
 COMMENT ON COLUMN jobq.queues.paused_at IS
 'When the queue was paused. NULL if it is not paused or the time is unknown.';
-COMMENT ON COLUMN jobq.queues.paused_by IS 'Role that paused the queue.';
+COMMENT ON COLUMN jobq.queues.paused_by IS
+'Role that paused the queue. For the user of a mounted dashboard, it is `"ada" via role app`.';
 COMMENT ON COLUMN jobq.queues.pause_reason IS 'Reason passed to pause_queue(), if any.';
 COMMENT ON COLUMN jobq.queues.cool_down_ends_at IS
 'When the current cool_down() expires, or NULL if there is none.';

@@ -4,6 +4,7 @@ package dashboard
 import (
 	"cmp"
 	"database/sql"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ const (
 	protocolVersion    = 1
 	maxIdempotencyKeys = 1000
 	routeLookupSQL     = "SELECT route, content FROM jobq._dashboard() WHERE path = $1"
+	setUserSQL         = "SELECT pg_catalog.set_config('jobq_web.user', $1, true)"
 )
 
 // Mount serves the files and statements that the extension provides. tools/web/README.md
@@ -122,6 +124,10 @@ func (m *Mount) run(
 		}
 		if m.isDuplicate(c) {
 			return nil, errOutcomeUnknown
+		}
+		user := hex.EncodeToString([]byte(c.user))
+		if err := query(setUserSQL, user).Scan(new(string)); err != nil {
+			return nil, err
 		}
 		if err := query(c.route.Audit, c.body).Scan(&c.auditArguments); err != nil {
 			return nil, err

@@ -14,6 +14,7 @@ const BODY_TIMEOUT_MS = 30_000;
 const MAX_IDEMPOTENCY_KEYS = 1000;
 const ROUTE_LOOKUP_SQL =
 	"SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1";
+const SET_USER_SQL = "SELECT pg_catalog.set_config('jobq_web.user', $1, true)";
 
 // Headers for errors and redirects, which must work even when the database is unavailable.
 const SECURITY_HEADERS = {
@@ -273,6 +274,7 @@ export class DashboardMount<Req> {
 			if (user.access !== 'write')
 				throw new HttpError(403, '25006', 'You have read-only access.');
 			this.#rejectDuplicate(call);
+			await query(SET_USER_SQL, Buffer.from(user.name).toString('hex'));
 			[call.auditArguments] = await query(route.audit, call.body);
 		}
 		const started = performance.now();

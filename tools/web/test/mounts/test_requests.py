@@ -73,6 +73,15 @@ def test_access_is_denied_unless_authorize_returns_a_valid_user(app):
     assert "authorize failed" in app.log()
 
 
+def test_pause_names_the_user_and_the_role(app):
+    is_utf8 = app.sql("SHOW server_encoding") == "UTF8"
+    for name, recorded in ("Ada", '"Ada"'), ("李", '"李"' if is_utf8 else "a dashboard user"):
+        app.expect(200, "api/pause_queue", MAIL, as_user({"name": name, "access": "write"}))
+        paused_by = app.sql("SELECT paused_by FROM jobq.queues WHERE paused")
+        app.sql("SELECT jobq.resume_queue('mail')")
+        assert paused_by == f"{recorded} via role app"
+
+
 def test_read_only_users_cannot_make_changes(app):
     me = app.expect(200, "api/me", {}, READER).json
     assert me["user"] == {"name": "Grace", "access": "read"}

@@ -26,6 +26,7 @@ _MAX_IDEMPOTENCY_KEYS = 1000
 _ROUTE_LOOKUP_SQL = (
     "SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1"
 )
+_SET_USER_SQL = "SELECT pg_catalog.set_config('jobq_web.user', $1, true)"
 
 # Headers for errors and redirects, which must work without a database connection.
 SECURITY_HEADERS = {
@@ -164,7 +165,7 @@ class DashboardMount:
             raise TypeError(f"hide_payloads must be a bool, not {type(hide_payloads).__name__}")
         if logger is not None and not hasattr(logger, "warning"):
             raise TypeError(f"logger must be a Logger, not {type(logger).__name__}")
-        self._hide_payloads = hide_payloads
+        self.hide_payloads = hide_payloads
         self._logger = logger
         self._threads = ThreadPoolExecutor(_MAX_CONNECTIONS, "jobq-dashboard")
         self._idempotency_keys: collections.deque[tuple[str, str]] = collections.deque(
@@ -194,6 +195,11 @@ class DashboardMount:
                     'authorize must return {"name": ..., "access": "read" or "write"}, or None'
                 )
         raise HttpError(*_DENIED)
+
+    def unavailable(self, error: Exception) -> HttpError:
+        """Logs a connection error that `authorize` raised, and returns the error to report."""
+        self._log.warning("dashboard cannot reach the database: %r", error)
+        return HttpError(*_UNAVAILABLE)
 
     def submit(self, call: DashboardCall, run: Callable[[QueryPlan], None]) -> Future[Response]:
         """Queues a call on the thread pool. `run` must execute a query plan in a transaction.
@@ -230,12 +236,13 @@ class DashboardMount:
             call.response = Response(304, headers) if cached else Response(200, headers, content)
             return
 
-        payloads = "hidden" if self._hide_payloads else "shown"
+        payloads = "hidden" if self.hide_payloads else "shown"
         yield route["settings"], [payloads, call.headers.get("time-zone") or "UTC"]
         if route["access"] != "read":
             if call.user["access"] != "write":
                 raise HttpError(403, "25006", "You have read-only access.")
             self._reject_duplicate(call)
+            yield _SET_USER_SQL, [call.user["name"].encode(errors="replace").hex()]
             (call.audit_arguments,) = yield route["audit"], [call.body]
         if call.abandoned:
             raise HttpError(*_UNAVAILABLE)
@@ -274,7 +281,7 @@ class DashboardMount:
         statuses = call.route.get("statuses", {})
         status = next((statuses[prefix] for prefix in statuses if code.startswith(prefix)), 500)
         # The error detail can contain row data, including payloads.
-        return HttpError(status, code, message, hint, None if self._hide_payloads else detail)
+        return HttpError(status, code, message, hint, None if self.hide_payloads else detail)
 
     def _log_change(self, call: DashboardCall) -> None:
         user, function = call.user["name"], call.path.removeprefix("api/")
