@@ -28,8 +28,10 @@
 #include "jobs/claims/rate.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/explain_settings.h"
+#include "monitoring/oldest_job.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
+#include "shmem/worker_reports.h"
 
 /* Report conditions that prevent any job from running on this server or in this database. */
 void
@@ -240,10 +242,53 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 				   queue->name);
 }
 
+/* Count the queue's responding workers. *ndrained is set to how many of them are drained. */
+static int
+count_live_workers(DbSlot *db, const QueueInfo *queue, int *ndrained)
+{
+	static SpiStatement find_drain = {
+		.sql = "SELECT FROM jobq_internal.draining_worker WHERE worker = $1 AND requested >= $2",
+		.expected = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
+	int nreports;
+	WorkerReport *reports = worker_reports_read(db, &nreports);
+	int nlive = 0;
+
+	*ndrained = 0;
+	for (WorkerReport *w = reports; w < reports + nreports; w++)
+	{
+		Datum values[2];
+
+		if (worker_report_is_overdue(w, clock_now()) || !worker_report_has_queue(w, queue->id))
+			continue;
+		values[0] = CStringGetTextDatum(w->name);
+		values[1] = TimestampTzGetDatum(w->started_at);
+		nlive++;
+		*ndrained += spi_run_standalone(&find_drain, values, NULL) > 0;
+	}
+	pfree(reports);
+	return nlive;
+}
+
+/* Return true if a job that any worker could claim has been ready since the cutoff or earlier. */
+static bool
+has_unclaimed_job(DbSlot *db, QueueInfo *queue, TimestampTz cutoff)
+{
+	QueueStats stats;
+
+	queue_stats_get(db, queue, &stats);
+	oldest_job_find(&stats, 1, cutoff);
+	return stats.oldest_ready_at <= cutoff && stats.oldest_group_key == NULL;
+}
+
 /*
  * Report that a queue has no worker if it hasn't been polled for threshold_usecs. We skip queues
  * with active jobs, since a worker that is busy with a long job will poll again later. If the
  * database is read-only, report that as the cause instead.
+ *
+ * An idle worker polls only when it is woken, so a responding worker is at fault only if it has
+ * left a job unclaimed.
  */
 void
 explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_usecs)
@@ -251,6 +296,8 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 	QueueSlot *slot = queue->slot;
 	TimestampTz last_claim_at;
 	int64 active;
+	int nlive;
+	int ndrained;
 
 	if (slot == NULL || queue->paused || RecoveryInProgress())
 		return;
@@ -262,15 +309,17 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 		return;
 	if (explain_read_only(list, queue))
 		return;
-	if (last_claim_at > 0)
+	nlive = count_live_workers(db, queue, &ndrained);
+	if (nlive > 0 && ndrained == nlive)
 		reason_add(list, "no_worker",
-				   "No worker has polled queue \"%s\" since %s. Check that a worker is running.",
-				   queue->name, reason_format_time(last_claim_at));
-	else
-		reason_add(list, "no_worker",
-				   "No worker has polled queue \"%s\" since the server started. Check that a"
-				   " worker is running.",
+				   "Every worker on queue \"%s\" has been drained. Start another worker, or resume"
+				   " one with undrain_worker().",
 				   queue->name);
+	else if (nlive == 0 || has_unclaimed_job(db, queue, clock_now() - threshold_usecs))
+		reason_add(list, "no_worker", "No worker has polled queue \"%s\" since %s. %s", queue->name,
+				   last_claim_at > 0 ? reason_format_time(last_claim_at) : "the server started",
+				   nlive == 0 ? "Check that a worker is running."
+							  : "Its workers are responding, but may be busy with other queues.");
 }
 
 /* Report whether the job found by oldest_job_find() is waiting for its group or for a worker. */

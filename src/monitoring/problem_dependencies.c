@@ -82,10 +82,16 @@ problem_check_stuck_jobs(ProblemScan *scan)
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
 	uint64 n = run_problem_query(scan, &query, scan->now);
+	const char *reported = ""; /* the pending jobs and dead job queue of the last problem */
+	const char *dependencies = NULL;
 
 	for (uint64 i = 0; i < n; i++)
 	{
 		const char *dead_job_queue = spi_text(i, 5);
+		const char *subject =
+			psprintf("%s %s", spi_text(i, 6), dead_job_queue ? dead_job_queue : "");
+		bool several = strcmp(subject, reported) == 0;
+		const char *are_dead = several ? "are dead" : "is dead";
 		int64 jobs = spi_int64(i, 3);
 		bool capped = scan->npending > MAX_PENDING_SCANNED;
 
@@ -94,15 +100,21 @@ problem_check_stuck_jobs(ProblemScan *scan)
 			scan->blocked_jobs = NIL;
 		if (attribute_to_root_cause(scan, i))
 			continue;
+
+		/* If the last problem is about the same jobs, replace it, so that a batch gets one row. */
+		if (several)
+			scan->list.count--;
+		reported = subject;
+		dependencies = several ? psprintf("%s, %s", dependencies, spi_text(i, 2)) : spi_text(i, 2);
 		reason_add(&scan->list, "stuck_jobs",
-				   "%s" INT64_FORMAT " job%s in queue \"%s\" %s waiting for job %s, which %s.",
+				   "%s" INT64_FORMAT " job%s in queue \"%s\" %s waiting for job%s %s, which %s.",
 				   capped ? "At least " : "", jobs, jobs == 1 ? "" : "s", spi_text(i, 1),
-				   jobs == 1 ? "is" : "are", spi_text(i, 2),
-				   dead_job_queue ? "is dead" : "will not complete");
+				   jobs == 1 ? "is" : "are", several ? "s" : "", dependencies,
+				   dead_job_queue ? are_dead : "will not complete");
 		if (dead_job_queue)
 			reason_set_fix(&scan->list, "redrive",
 						   reason_format_args("{\"queue\": %s, \"job_ids\": [%s]}",
-											  reason_quote_json(dead_job_queue), spi_text(i, 2)));
+											  reason_quote_json(dead_job_queue), dependencies));
 		else
 			reason_set_fix(&scan->list, "run_now",
 						   reason_format_args("{\"job_ids\": %s}", spi_text(i, 6)));

@@ -78,22 +78,28 @@ problem_check_lost_leases(ProblemScan *scan, QueueInfo *queue)
 		(scan->now / USECS_PER_MINUTE - (FLOW_MINUTES - 1 - first)) * USECS_PER_MINUTE;
 }
 
-/* Attach a failing job and its last error to the most recent problem, if the job still exists. */
-static void
-attach_failing_job(ProblemScan *scan, int64 job_id)
+/*
+ * Look for an unfinished job that has failed repeatedly, preferring the one that did so last. If
+ * there is one, return true and leave its ID and last error in the SPI result. We examine only the
+ * oldest jobs' failures, since those jobs have had the most attempts. Requires spi_begin().
+ */
+static bool
+find_failing_job(const QueueStats *stats)
 {
-	static SpiStatement query = {.sql = "SELECT left(last_error, 1000) FROM jobq.job($1)",
-								 .expected = SPI_OK_SELECT,
-								 .nargs = 1,
-								 .argtypes = {INT8OID}};
-	Datum id = Int64GetDatum(job_id);
-	uint64 n = spi_run(&query, &id, NULL);
+	static SpiStatement query = {
+		.sql = "SELECT j.job_id, (SELECT left(f.error, 1000) FROM jobq_internal.failure f"
+			   " WHERE f.job_id = j.job_id ORDER BY f.attempt DESC LIMIT 1)"
+			   " FROM (SELECT id AS job_id FROM jobq_internal.job WHERE id = $2"
+			   " UNION ALL SELECT job_id FROM (SELECT job_id, attempt FROM jobq_internal.failure"
+			   " WHERE queue_id = $1 ORDER BY job_id LIMIT 2000) f WHERE attempt >= 3 LIMIT 1) j",
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
+		.nargs = 2,
+		.argtypes = {INT4OID, INT8OID}};
+	Datum values[] = {Int32GetDatum(stats->queue->id),
+					  Int64GetDatum(stats->repeated_failure_job_id)};
 
-	MemoryContextSwitchTo(scan->scope.caller_context);
-	if (n == 0)
-		return;
-	last_problem(scan)->job_id = job_id;
-	problem_attach_error(last_problem(scan), 0, 1);
+	return spi_run(&query, values, NULL) > 0;
 }
 
 /* Report repeated failures early, since jobs can take hours to exhaust their retries. */
@@ -103,6 +109,7 @@ problem_check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 	TimestampTz last = stats->last_repeated_failure;
 	FlowPeriod steps[FLOW_MINUTES];
 	int64 failed = 0;
+	bool can_read = privileges_held(stats->queue, PRIVILEGES_TO_READ);
 
 	if (stats->queue->slot == NULL || last <= scan->now - RECENT_RETRY_WINDOW_USECS ||
 		last > clock_now())
@@ -110,18 +117,24 @@ problem_check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 	queue_flow_read(stats->queue->slot, scan->now, false, steps);
 	for (int i = 0; i < FLOW_MINUTES; i++)
 		failed += steps[i].values[FLOW_FAILED];
-	reason_add(&scan->list, "retrying_jobs",
-			   "Jobs in queue \"%s\" are failing repeatedly: " INT64_FORMAT " attempt%s failed"
-			   " %s. At least one job failed on its third attempt or later, most recently at %s.",
-			   stats->queue->name, failed, failed == 1 ? "" : "s",
-			   describe_counter_period(scan, stats->queue), reason_format_time(last));
-	last_problem(scan)->queue = stats->queue->name;
-	if (privileges_held(stats->queue, PRIVILEGES_TO_READ))
+	spi_begin(&scan->scope);
+	if (find_failing_job(stats))
 	{
-		spi_begin(&scan->scope);
-		attach_failing_job(scan, stats->repeated_failure_job_id);
-		spi_end(&scan->scope);
+		MemoryContextSwitchTo(scan->scope.caller_context);
+		reason_add(
+			&scan->list, "retrying_jobs",
+			"Jobs in queue \"%s\" are failing repeatedly: " INT64_FORMAT " attempt%s failed"
+			" %s. At least one job failed on its third attempt or later, most recently at %s.",
+			stats->queue->name, failed, failed == 1 ? "" : "s",
+			describe_counter_period(scan, stats->queue), reason_format_time(last));
+		last_problem(scan)->queue = stats->queue->name;
+		if (can_read)
+		{
+			last_problem(scan)->job_id = spi_int64(0, 1);
+			problem_attach_error(last_problem(scan), 0, 2);
+		}
 	}
+	spi_end(&scan->scope);
 }
 
 /*

@@ -18,6 +18,8 @@
 const char *const problem_severity_names[] = {"critical", "warning", "notice"};
 
 #define GROUP_RETRYING_SUMMARY "A group is waiting for a failing job."
+#define NO_HANDLER_SUMMARY "Workers have no handler for some jobs."
+#define NO_TRANSACTION_SUMMARY "Workers cannot begin some jobs' transactions."
 
 /* All problem kinds, most severe first. If a kind is listed twice, see Reason.is_escalated. */
 const ProblemKind problem_kinds[] = {
@@ -37,14 +39,15 @@ const ProblemKind problem_kinds[] = {
 	{"locked_jobs", SEVERITY_CRITICAL, false, NULL},
 	{"silent_worker", SEVERITY_CRITICAL, false, NULL},
 	{"no_worker", SEVERITY_CRITICAL, true, NULL},
-	{"no_handler", SEVERITY_CRITICAL, true, "Workers have no handler for some jobs."},
-	{"no_transaction", SEVERITY_CRITICAL, true, "Workers cannot begin some jobs' transactions."},
+	{"no_handler", SEVERITY_CRITICAL, true, NO_HANDLER_SUMMARY},
+	{"no_transaction", SEVERITY_CRITICAL, true, NO_TRANSACTION_SUMMARY},
 	{"group_blocked", SEVERITY_CRITICAL, true, "A group is blocked by a dead job."},
 	{"group_retrying", SEVERITY_CRITICAL, true, GROUP_RETRYING_SUMMARY},
 	{"broken_schedule", SEVERITY_CRITICAL, false, "A schedule's next run time cannot be computed."},
 	{"unusable_schedule", SEVERITY_CRITICAL, false, "A schedule cannot enqueue its jobs."},
 	{"outbox_incomplete", SEVERITY_WARNING, false, NULL},
 	{"hung_job", SEVERITY_WARNING, false, "A job appears to be hung."},
+	{"backlog", SEVERITY_WARNING, true, "Jobs have been waiting for a long time."},
 	{"dead_schedule", SEVERITY_WARNING, false, "A scheduled job failed permanently or expired."},
 	{"dead_jobs", SEVERITY_WARNING, false, "Jobs have failed permanently."},
 	{"group_retrying", SEVERITY_WARNING, true, GROUP_RETRYING_SUMMARY},
@@ -56,10 +59,11 @@ const ProblemKind problem_kinds[] = {
 	 "Jobs are waiting for a dependency that will not complete."},
 	{"dependency_cycle", SEVERITY_WARNING, true, "Jobs have a circular dependency."},
 	{"open_batch", SEVERITY_WARNING, true, "A batch was left open."},
-	{"backlog", SEVERITY_WARNING, true, "Jobs have been waiting for a long time."},
 	{"lost_leases", SEVERITY_WARNING, false, NULL},
 	{"dead_rows", SEVERITY_WARNING, false, NULL},
 	{"max_queues", SEVERITY_WARNING, false, NULL},
+	{"no_handler", SEVERITY_NOTICE, true, NO_HANDLER_SUMMARY},
+	{"no_transaction", SEVERITY_NOTICE, true, NO_TRANSACTION_SUMMARY},
 	{"pending_update", SEVERITY_NOTICE, false, NULL},
 	{"standby", SEVERITY_NOTICE, false, NULL},
 	{"queue_paused", SEVERITY_NOTICE, true, NULL},

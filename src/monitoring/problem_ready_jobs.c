@@ -132,56 +132,83 @@ problem_report_stalls(ProblemScan *scan)
 }
 
 /*
- * Report old jobs that a worker has just released because it lacks a handler or a transaction for
- * them. Such jobs become due again within seconds, so we examine only the next 200 delayed tickets
- * per queue, and ignore any that are hours away. For a group ticket, we examine the group's first
- * job. Once one job is old, the newer ones with its name are counted too.
+ * Subquery that returns the jobs that a worker has just released for lack of a handler or a
+ * transaction, among queue q's next "limit" delayed tickets. Such jobs become due again within
+ * seconds, so we ignore tickets that are hours away. For a group ticket, we examine the group's
+ * first job.
+ */
+#define UNRUNNABLE_JOBS_SQL(limit)                                                                \
+	"(SELECT j.*, d.group_id FROM (SELECT * FROM jobq_internal.delayed d WHERE d.queue_id = q.id" \
+	" AND d.visible_at < $2 + interval '90 min' ORDER BY d.visible_at LIMIT " limit ") d"         \
+	" LEFT JOIN LATERAL (SELECT b.job_id FROM jobq_internal.group_backlog b"                      \
+	" WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"                      \
+	" CROSS JOIN LATERAL (SELECT * FROM jobq_internal.unrunnable_job j"                           \
+	" WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j)"
+#define UNRUNNABLE_PROBE_SQL UNRUNNABLE_JOBS_SQL("200")
+#define UNRUNNABLE_SCAN_SQL UNRUNNABLE_JOBS_SQL("5000")
+
+/*
+ * Report jobs that workers keep releasing because they lack a handler or a transaction for them.
+ * This is a notice once a job is min_wait old, and critical after the grace period. The newer
+ * jobs with its name are counted too.
+ *
+ * A healthy queue costs 200 tickets. If those include such a job, we examine 5,000, so that one
+ * name with many jobs doesn't hide the others. We count up to 100 jobs in each of their groups.
  */
 void
 problem_check_unrunnable_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
 		.sql = "SELECT q.name, n.name, n.jobs, n.since, n.no_handler::int::bigint, n.job_id,"
-			   " n.error"
-			   " FROM jobq_internal.queue q"
+			   " n.error, n.behind, n.group_key"
+			   " FROM (SELECT * FROM jobq_internal.queue q WHERE q.id = ANY ($1)"
+			   " AND EXISTS " UNRUNNABLE_PROBE_SQL " OFFSET 0) q"
 			   " CROSS JOIN LATERAL (SELECT j.name, count(*) AS jobs, min(j.created) AS since,"
 			   " j.no_handler, min(j.id) AS job_id,"
-			   " (array_agg(left(j.returned, 1000) ORDER BY j.id))[1] AS error"
-			   " FROM (SELECT * FROM jobq_internal.delayed d WHERE d.queue_id = q.id"
-			   " AND d.visible_at < $2 + interval '90 min' ORDER BY d.visible_at LIMIT 200) d"
-			   " LEFT JOIN LATERAL (SELECT b.job_id FROM jobq_internal.group_backlog b"
-			   " WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"
-			   " CROSS JOIN LATERAL (SELECT * FROM jobq_internal.unrunnable_job j"
-			   " WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
+			   " (array_agg(left(j.returned, 1000) ORDER BY j.id))[1] AS error,"
+			   " sum(g.behind)::bigint AS behind,"
+			   " min(j.group_key) FILTER (WHERE g.behind > 0) AS group_key"
+			   " FROM " UNRUNNABLE_SCAN_SQL " j"
+			   " CROSS JOIN LATERAL (SELECT count(*) AS behind"
+			   " FROM (SELECT FROM jobq_internal.group_backlog b"
+			   " WHERE b.group_id = j.group_id AND b.job_id <> j.id LIMIT 100) b) g"
 			   " GROUP BY j.name, j.no_handler HAVING min(j.created) <= $2"
-			   " ORDER BY j.name LIMIT 10) n"
-			   " WHERE q.id = ANY ($1)",
+			   " ORDER BY min(j.created) LIMIT 10) n",
 		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = run_problem_query(scan, &query, scan->now - UNRUNNABLE_GRACE_USECS);
+	uint64 n =
+		run_problem_query(scan, &query, scan->now - Min(scan->min_wait, UNRUNNABLE_GRACE_USECS));
 
 	for (uint64 i = 0; i < n; i++)
 	{
 		const char *name = spi_text(i, 2);
 		const char *which = name ? psprintf("named \"%s\"", name) : "without a name";
+		const char *group_key = spi_text(i, 9);
+		const char *groups =
+			group_key
+				? psprintf(" Later jobs in their FIFO groups, such as \"%s\", are waiting too.",
+						   group_key)
+				: "";
 
 		if (spi_int64(i, 5) != 0)
 			reason_add(
 				&scan->list, "no_handler",
 				"Workers on queue \"%s\" have no handler for jobs %s. Start a worker that has"
-				" one, or cancel these jobs.",
-				spi_text(i, 1), which);
+				" one, or cancel these jobs.%s",
+				spi_text(i, 1), which, groups);
 		else
 		{
 			reason_add(&scan->list, "no_transaction",
 					   "Workers on queue \"%s\" cannot begin the transaction for some jobs %s. Fix"
-					   " the cause, or cancel these jobs.",
-					   spi_text(i, 1), which);
+					   " the cause, or cancel these jobs.%s",
+					   spi_text(i, 1), which, groups);
 			last_problem(scan)->job_id = spi_int64(i, 6);
 			problem_attach_error(last_problem(scan), i, 7);
 		}
 		set_problem_details(scan, i);
+		last_problem(scan)->nwaiting = spi_int64(i, 8);
+		last_problem(scan)->is_escalated = scan->now - spi_int64(i, 4) >= UNRUNNABLE_GRACE_USECS;
 		/* The results are incomplete, because the query misses jobs that are currently ready. */
 		last_problem(scan)->more_jobs = last_problem(scan)->began_earlier = true;
 	}

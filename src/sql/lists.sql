@@ -29,7 +29,7 @@ belongs to another list.';
 -- The flags are stale unless run_at matches the time on the job's ticket. See
 -- describe_release_reason() in explain_job.c.
 CREATE VIEW jobq_internal.unrunnable_job AS
-SELECT j.id, j.name, j.created, j.returned, j.no_handler
+SELECT j.id, j.name, j.created, j.returned, j.no_handler, j.group_key
 FROM jobq_internal.job j
 WHERE (j.no_handler OR j.no_transaction) AND j.run_at = ANY (ARRAY(
 	SELECT d.visible_at FROM jobq_internal.delayed d WHERE d.job_id = j.id

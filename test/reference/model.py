@@ -218,7 +218,7 @@ class Model:
         self.leases = {}
         self.reservations = defaultdict(list)  # by (queue, key)
         self.schedules = {}
-        self.third_attempts = {}  # by queue: when a job last used its third or a later attempt
+        self.third_attempts = {}  # by job: when it last used its third or a later attempt
         self.rolled_back_starts = defaultdict(int)  # consecutive rolled-back claims, by job
         self.cancelled_parents = []  # jobs whose cancellation has yet to cascade to members
         self.last_id = self.last_place = 0
@@ -391,7 +391,7 @@ class Model:
         job.used_attempts += 1
         job.progress = None
         if job.used_attempts >= 3:
-            self.third_attempts[job.queue] = self.now
+            self.third_attempts[job.id] = self.now
         if retry_in is None:
             retry_in = self.backoff(job, job.used_attempts)
         if not retry or job.used_attempts >= self.setting(job, "max_attempts"):
@@ -1000,8 +1000,12 @@ class Model:
             for child in jobs:
                 refuse_if(child.get("on_conflict") in ("skip", "replace"))
                 other = self.original(child.get("queue", job.queue), child.get("unique_key"))
-                is_owner = other and self.is_busy(child.get("queue", job.queue), child["unique_key"])
-                is_sibling = other in job.members or (is_owner and self.jobs[other].parent == job.id)
+                is_owner = other and self.is_busy(
+                    child.get("queue", job.queue), child["unique_key"]
+                )
+                is_sibling = other in job.members or (
+                    is_owner and self.jobs[other].parent == job.id
+                )
                 refuse_if(other and not is_sibling)
             older = set(self.jobs)
             job_ids = [self.enqueue(**{"queue": job.queue} | child) for child in jobs]
