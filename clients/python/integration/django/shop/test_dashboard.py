@@ -6,9 +6,14 @@ from unittest import mock
 
 from django.contrib import admin
 from django.contrib.auth.models import User
+from django.db import OperationalError
 from django.test import Client, TestCase, modify_settings, override_settings
 from django.urls import path, reverse
+from django.utils.html import strip_tags
 from jobq.django import dashboard
+from jobq.django.testing import run_tasks
+
+from .tasks import echo, misbehave
 
 WITHOUT_TASKS = """
 import sys
@@ -34,7 +39,8 @@ urlpatterns = [path("dashboard/", dashboard()), path("büro/", TwoFactorSite("of
 class Dashboard(TestCase):
     def test_only_active_superusers_have_access(self):
         url = reverse("jobq-dashboard")
-        self.assertEqual(self.client.get(url).status_code, 403)
+        self.assertRedirects(self.client.get(url), f"/admin/login/?next={url}")
+        self.assertEqual(self.client.post(f"{url}api/me").status_code, 403)
         for user, status in [
             (User.objects.create_user("staff", is_staff=True), 403),
             (User.objects.create_superuser("former", is_active=False), 403),
@@ -54,6 +60,29 @@ class Dashboard(TestCase):
         self.client.force_login(User.objects.create_superuser("ada"))
         for headers, status in ({}, 403), ({"Second-Factor": "1"}, 200):
             self.assertEqual(self.client.get("/dashboard/", headers=headers).status_code, status)
+
+    def test_database_outage_is_not_reported_as_an_expired_login(self):
+        outage = mock.patch("django.contrib.auth.get_user", side_effect=OperationalError("host"))
+        with outage, self.assertLogs("jobq.dashboard"), self.assertLogs("django.request"):
+            response = self.client.post("/admin/jobq-dashboard/api/me")
+        self.assertContains(response, "The database is busy or unreachable.", status_code=503)
+
+    def test_admin_pages_mask_and_hide_what_the_dashboard_does(self):
+        self.client.force_login(User.objects.create_superuser("ada"))
+        dead, done = misbehave.enqueue("sql"), echo.enqueue({"password": "hunter2"})
+        run_tasks()
+        script = self.client.get("/admin/jobq/job/mask.js")
+        self.assertContains(script, "export function masked(")
+        pages = {f"{done.id}/": "hunter2", f"{dead.id}/": "by zero"}
+        pages["?queue=default&state=dead"] = "by zero"
+        for page, secret in pages.items():
+            response = self.client.get(f"/admin/jobq/job/{page}")
+            self.assertContains(response, secret)
+            self.assertNotIn(secret, strip_tags(response.text))  # only mask.js displays it
+            self.assertContains(response, 'href="/admin/jobq-dashboard/"')
+            with mock.patch("jobq.django._dashboard._mounts", []):
+                dashboard(hide_payloads=True)
+                self.assertNotContains(self.client.get(f"/admin/jobq/job/{page}"), secret)
 
     def test_url_cannot_hide_the_admin_pages_of_an_application(self):
         self.assertFalse(reverse("jobq-dashboard").split("/")[2].isidentifier())

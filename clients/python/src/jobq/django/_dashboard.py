@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import logging
 from collections.abc import Callable
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import unquote, urlencode
 
 from asgiref.sync import async_to_sync
 from django.apps import apps
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
-from django.http import HttpResponse
+from django.db import DEFAULT_DB_ALIAS, InterfaceError, OperationalError, connections, transaction
+from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import NoReverseMatch, get_script_prefix, include, re_path, resolve, reverse
 from django.views.decorators.csrf import csrf_exempt
 
@@ -25,6 +26,13 @@ from .._dashboard.mount import (
     HttpError,
     Response,
 )
+
+_mounts: list[DashboardMount] = []  # complete once Django has loaded the URLconf
+
+
+def hides_payloads() -> bool:
+    """Returns True if any of the project's dashboards hides payloads."""
+    return any(mount.hide_payloads for mount in _mounts)
 
 
 def _admin_site_admits(request: Any) -> bool:
@@ -49,6 +57,15 @@ def _authorize_superusers(request: Any) -> DashboardUser | None:
     return None
 
 
+def _redirect_to_login(request: Any) -> HttpResponseRedirect | None:
+    """Returns a redirect to the admin's login page, if there is one and the user is signed out."""
+    with contextlib.suppress(NoReverseMatch):
+        if hasattr(request, "user") and request.user.is_anonymous:
+            query = urlencode({"next": request.get_full_path()})
+            return HttpResponseRedirect(f"{reverse('admin:login')}?{query}")
+    return None
+
+
 def dashboard(
     database: str = DEFAULT_DB_ALIAS,
     *,
@@ -66,10 +83,10 @@ def dashboard(
             connection after `authorize`, as Django would at the end of the request.
         authorize: Called for every request with the `HttpRequest`, and can be async. Returns a
             `jobq.DashboardUser`. Any other result, or an exception, denies the request with status
-            403. By default, only active superusers whom the admin site also admits have access,
-            and they can make changes.
+            403, but a database outage gives 503. By default, only active superusers whom the admin
+            site also admits have access, and they can make changes.
         hide_payloads: Hides payloads, headers, results, progress, logs and error messages, and
-            disables searching them.
+            disables searching them. The admin's Jobs pages then hide them too.
         logger: Receives errors, and a warning for each change. Defaults to the logger named
             "jobq.dashboard".
 
@@ -80,6 +97,7 @@ def dashboard(
     if database not in connections:
         raise ValueError(f"the DATABASES setting has no alias {database!r}")
     mount = DashboardMount(authorize, hide_payloads, logger)
+    _mounts.append(mount)
 
     def run(plan: pool.QueryPlan) -> None:
         # We are in a dashboard thread, where Django's per-request cleanup doesn't run, so we have
@@ -96,6 +114,8 @@ def dashboard(
         try:
             is_async = inspect.iscoroutinefunction(authorize)
             result = (async_to_sync(authorize) if is_async else authorize)(request)
+        except (OperationalError, InterfaceError) as error:
+            raise mount.unavailable(error) from None
         except Exception as error:
             result = error
         call = DashboardCall(mount.require_user(result), request.method, path, request.headers)
@@ -121,6 +141,9 @@ def dashboard(
         try:
             status, headers, body = serve(request, jobq_path)
         except HttpError as error:
+            uses_admin_login = authorize is _authorize_superusers and not jobq_path
+            if error.status == 403 and uses_admin_login and (login := _redirect_to_login(request)):
+                return login
             status, headers, body = error.response(request.method)
         return HttpResponse(body, status=status, headers=headers)
 

@@ -8,19 +8,29 @@ from typing import Any
 from django.contrib import admin
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.db import DataError, connections, transaction
-from django.http import Http404
+from django.http import Http404, HttpResponse
 from django.template.response import TemplateResponse
 from django.urls import path
 
 from .._client.manage_jobs import get_job
 from .._db.json import unpack
 from ._backend import Backend
+from ._dashboard import hides_payloads
 from ._interface import task_backends
 from .apps import has_extension
 from .models import Job
 
 COUNTED_STATES = ("ready", "delayed", "active", "dead")  # counts come from jobq.queues
 STATES = (*COUNTED_STATES, "pending", "suspended", "completed", "cancelled", "expired")
+
+# Appended to the dashboard's secrets.js, so that both mask the same secrets. An element stays empty
+# until this has run. data-column is the dashboard's name for that kind of text.
+_MASK_SCRIPT = b"""
+for (const element of document.querySelectorAll('[data-column]')) {
+    const { column, text } = element.dataset;
+    element.textContent = masked({ [column]: text })[column];
+}
+"""
 
 
 def _query_rows(database: str, sql: str, *values: str | None) -> list[dict[str, Any]]:
@@ -57,6 +67,7 @@ class JobAdmin(admin.ModelAdmin):
         return [
             path("", view(self._list_view), name="jobq_job_changelist"),
             path("<int:job_id>/", view(self._detail_view), name="jobq_job_change"),
+            path("mask.js", view(self._script_view), name="jobq_job_mask"),
         ]
 
     def _selected_database(self, request: Any) -> str:
@@ -73,6 +84,12 @@ class JobAdmin(admin.ModelAdmin):
         request.current_app = self.admin_site.name
         context = {**self.admin_site.each_context(request), "opts": self.opts, **context}
         return TemplateResponse(request, f"admin/jobq/{template}.html", context)
+
+    def _script_view(self, request: Any) -> HttpResponse:
+        sql = "SELECT content FROM jobq._dashboard() WHERE path = 'secrets.js'"
+        [row] = _query_rows(self._selected_database(request), sql)
+        script = bytes(row["content"]) + _MASK_SCRIPT
+        return HttpResponse(script, content_type="text/javascript; charset=utf-8")
 
     def _list_view(self, request: Any) -> TemplateResponse:
         database = self._selected_database(request)
@@ -102,6 +119,7 @@ class JobAdmin(admin.ModelAdmin):
             title=f"{state.capitalize()} jobs in queue {queue}" if names else "Jobs",
             databases=_databases(),
             database=database,
+            hidden=hides_payloads(),
             queues=queues,
             queue=queue,
             states=STATES,
@@ -111,26 +129,29 @@ class JobAdmin(admin.ModelAdmin):
         )
 
     def _detail_view(self, request: Any, job_id: int) -> TemplateResponse:
-        connection = connections[self._selected_database(request)]
-        job = get_job(connection, job_id) if job_id < 2**63 else None
+        database = self._selected_database(request)
+        job = get_job(connections[database], job_id) if job_id < 2**63 else None
         if job is None:
             raise Http404(
                 "The job does not exist, or the database role lacks the read privilege on its"
                 " queue."
             )
         fields = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
-        fields += ["unique_key", "enqueued_at", "run_at", "started_at", "finished_at"]
-        texts = {"Arguments": _pretty_json(job.payload)}
+        fields += ["enqueued_at", "run_at", "started_at", "finished_at"]
+        texts = [("Arguments", "payload", _pretty_json(job.payload))]
         if job.result_dropped is not None:
-            texts["Return value"] = f"The return value was dropped: {job.result_dropped}"
+            message = f"The return value was dropped: {job.result_dropped}"
+            texts.append(("Return value", "message", message))
         elif job.state == "completed":
-            texts["Return value"] = _pretty_json(job.result)
+            texts.append(("Return value", "result", _pretty_json(job.result)))
         for failure in job.failures:
-            texts[f"Error on attempt {failure.attempt}"] = failure.error
+            texts.append((f"Error on attempt {failure.attempt}", "error", failure.error))
         return self._render_page(
             request,
             "job",
             title=f"Job {job.id}",
             facts={name.replace("_", " "): getattr(job, name) for name in fields},
-            texts=texts,
+            database=database,
+            unique_key=job.unique_key,
+            texts=[] if hides_payloads() else texts,
         )
