@@ -46,7 +46,10 @@ const screens = {
 };
 const SIGN_IN_LINK_PREFIX = '#link/'; // followed by the one-time secret
 const MENU_SCREENS = ['overview', 'failures', 'dead', 'groups', 'schedules', 'workers', 'events'];
+const SLOW_REFRESH_MS = 10000;
+const RETRY_ACCESS_MS = 5000;
 
+let accessLost = false; // true once the host application has denied a request
 let refreshTimer = 0;
 let latestRefreshId = 0;
 let lastUpdatedAt = null;
@@ -209,9 +212,14 @@ async function refresh() {
 	const { screen, params } = currentRoute();
 	const address = location.hash;
 	resetDatabaseTime();
+	const slowTimer = setTimeout(() => {
+		if (refreshId === latestRefreshId && byId('trouble').hidden)
+			showErrorBanner({ message: 'The server is slow to respond.' });
+	}, SLOW_REFRESH_MS);
 	try {
-		const data = await load(screen, params);
+		const data = await load(screen, params).finally(() => clearTimeout(slowTimer));
 		if (refreshId !== latestRefreshId) return;
+		if (accessLost) return showDashboard();
 		screenData = { ...data, address };
 		lastUpdatedAt = screenData.at;
 		draw();
@@ -221,8 +229,11 @@ async function refresh() {
 		if (!(error instanceof ApiError)) throw error;
 		if (refreshId !== latestRefreshId) return;
 		if (error.status === 401) {
-			if (mounted) showErrorBanner(error);
-			else showSignIn('Your session has ended. Please sign in again.');
+			if (!mounted) return showSignIn('Your session has ended. Please sign in again.');
+			// Keep trying, because an application that cannot load its sessions also denies access.
+			accessLost = true;
+			showErrorBanner(error);
+			refreshTimer = setTimeout(refresh, RETRY_ACCESS_MS);
 			return;
 		}
 		const missing = !session.version;
@@ -231,6 +242,7 @@ async function refresh() {
 		if (([403, 404].includes(error.status) || invalid) && !missing) {
 			const forbidden = error.status === 403;
 			const verdict = invalid ? 'Invalid address or filter' : 'Not found';
+			const named = screen === queue ? params[0] : parseQuery(params[0] || params[1]).queue;
 			renderScreen(
 				pageHeader(null, screen.title),
 				h(
@@ -241,7 +253,7 @@ async function refresh() {
 								'notice',
 								`Your role cannot view this page: ${error.message}.`,
 								'A queue owner can grant access, for example: ',
-								code(grantStatement('mail')),
+								code(grantStatement(named || 'QUEUE')),
 							)
 						: emptyState('search', `${verdict}: ${error.message}.`, error.hint),
 				),
@@ -267,7 +279,10 @@ async function refresh() {
 		);
 }
 
+// Shows the dashboard after a sign-in. If this tab has shown it before, the user may have changed,
+// so reload the page to discard whatever any module remembers.
 function showDashboard() {
+	if (!byId('top').hidden) return location.reload();
 	byId('sign-in').hidden = true;
 	byId('top').hidden = byId('main').hidden = false;
 	byId('database').textContent = escapeInvisible(
@@ -295,7 +310,11 @@ byId('sign-in').addEventListener('submit', async () => {
 });
 
 byId('sign-out').addEventListener('click', async () => {
-	await signOut().catch(() => {});
+	try {
+		await signOut();
+	} catch (error) {
+		if (error.status !== 401) return showToast('', `Could not sign out. ${error.message}`);
+	}
 	location.reload();
 });
 
@@ -380,7 +399,7 @@ function startMounted() {
 		byId('main').replaceChildren(h('h1', null, 'The dashboard is unavailable'));
 		byId('main').hidden = false;
 		showErrorBanner(error);
-		if (![401, 403].includes(error.status)) setTimeout(startMounted, 5000);
+		if (![401, 403].includes(error.status)) setTimeout(startMounted, RETRY_ACCESS_MS);
 	});
 }
 

@@ -138,12 +138,18 @@ function stackSeries({ series, log, band }) {
 	);
 	const bands = stack.slice(1).map((_, i) => ({ series: [i + 2, i + 1] }));
 	// A value with a gap on both sides has no line segment, so it must be drawn as a point.
-	const isolatedPoints = (u, i) =>
-		u.data[i].flatMap((value, t, all) =>
-			value !== null && (all[t - 1] ?? null) === null && (all[t + 1] ?? null) === null
-				? [t]
-				: [],
-		);
+	const isolatedPoints = (tone) => ({
+		show: false,
+		size: 4,
+		width: 0,
+		fill: cssColor(tone),
+		filter: (u, i) =>
+			u.data[i].flatMap((value, t, all) =>
+				value !== null && (all[t - 1] ?? null) === null && (all[t + 1] ?? null) === null
+					? [t]
+					: [],
+			),
+	});
 	return {
 		data: [
 			...sums,
@@ -158,7 +164,7 @@ function stackSeries({ series, log, band }) {
 			...stack.map((s, i) => ({
 				fill: fillColor(s.tone, OPACITY[s.style]),
 				stroke: cssColor(s.tone),
-				points: { show: false },
+				points: s.shape === 'area' ? isolatedPoints(s.tone) : { show: false },
 				width: s.shape === 'area' && i === stack.length - 1 ? 1.2 : 0,
 				...(s.shape === 'bars' && { paths: uPlot.paths.bars({ size: [0.8, 28] }) }),
 			})),
@@ -166,13 +172,7 @@ function stackSeries({ series, log, band }) {
 				stroke: cssColor(s.tone === 'neutral' ? 'quiet' : s.tone),
 				width: band ? 1.6 : 1.2,
 				dash: s.style === 'dashed' ? [2, 2.5] : [],
-				points: {
-					show: false,
-					filter: isolatedPoints,
-					size: 4,
-					width: 0,
-					fill: cssColor(s.tone === 'neutral' ? 'quiet' : s.tone),
-				},
+				points: isolatedPoints(s.tone === 'neutral' ? 'quiet' : s.tone),
 			})),
 		],
 	};

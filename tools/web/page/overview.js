@@ -191,7 +191,9 @@ function queueStatus(q, problem) {
 
 function oldestJobAge(q, data) {
 	const held = secondsBlocked(q, data);
-	return held === null ? orDash(formatAge(q.oldest)) : [faint('blocked '), formatAge(held)];
+	return held === null
+		? h('span', { class: 'whole' }, orDash(formatAge(q.oldest)))
+		: [faint('blocked '), h('span', { class: 'whole' }, formatAge(held))];
 }
 
 function queueTable(data) {
@@ -211,8 +213,12 @@ function queueTable(data) {
 	return table(
 		'Queues',
 		[
-			{ head: 'Queue', main: true, cell: (q) => nameLabel(q.queue, queueUrl(q.queue)) },
-			{ head: 'Status', cell: (q) => queueStatus(q, problemOf.get(q.queue)) },
+			{
+				head: 'Queue',
+				main: true,
+				cell: (q) => nameLabel(q.queue, queueUrl(q.queue), 'full'),
+			},
+			{ head: 'Status', class: 'folds', cell: (q) => queueStatus(q, problemOf.get(q.queue)) },
 			countColumn('ready', ''),
 			countColumn('delayed', 'wide'),
 			countColumn('pending', 'wide'),
@@ -233,7 +239,7 @@ function queueTable(data) {
 			{
 				head: 'Recently completed',
 				hide: true,
-				class: 'tight optional',
+				class: 'tight roomy',
 				cell: sparklineCell(
 					'Completed per minute',
 					'completed',
@@ -247,7 +253,7 @@ function queueTable(data) {
 				class: 'apart tight optional',
 				cell: sparklineCell('Ready jobs', 'backlog', (f) => f.ready),
 			},
-			{ head: 'Oldest', class: 'num wide', cell: (q) => oldestJobAge(q, data) },
+			{ head: 'Oldest', class: 'num wide folds', cell: (q) => oldestJobAge(q, data) },
 			{
 				head: 'Empty in',
 				class: 'num optional',

@@ -210,8 +210,8 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 }
 
 function concurrencyTile(q, workers) {
-	const slots =
-		q.concurrency ?? (workers.every((w) => w.slots) ? sum(workers, (w) => w.slots) : 0);
+	const usableSlots = (w) => (w.state === 'draining' ? w.jobs : w.slots);
+	const slots = q.concurrency ?? (workers.every((w) => w.slots) ? sum(workers, usableSlots) : 0);
 	return slots > 0
 		? tile(
 				'Concurrency',
@@ -268,6 +268,7 @@ function groupTile({ groups, moreGroups, groupsAge }) {
 
 function workerTile(q, all, liveWorkers) {
 	if (!q.watches) return tile('Workers', '–', '', 'Your role cannot view workers');
+	const draining = all.filter((w) => w.state === 'draining').length;
 	return all.length === 0
 		? tile('Workers', '0', 'found', 'No active or registered workers')
 		: tile(
@@ -275,6 +276,7 @@ function workerTile(q, all, liveWorkers) {
 				formatNumber(liveWorkers.length),
 				`of ${formatNumber(all.length)} responding`,
 				segmentedMeter('completed', liveWorkers.length, all.length, 'critical'),
+				draining > 0 && `${formatNumber(draining)} draining, and receiving no new jobs`,
 			);
 }
 

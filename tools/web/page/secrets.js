@@ -1,5 +1,7 @@
 // Masks passwords and other secrets in job data, in case someone else can see the screen. This is
 // not access control: the browser receives the real values and reveals them on request.
+//
+// The Python library's Django admin pages also import masked(), so this module must stand alone.
 
 export const MASK = '•••';
 

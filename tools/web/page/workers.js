@@ -116,7 +116,8 @@ function summaryTiles(workers, queues, version) {
 	const liveWorkers = workers.filter((w) => w.state !== 'silent');
 	const all = sum(liveWorkers, (w) => w.total_slots);
 	const used = sum(liveWorkers, (w) => Math.min(w.jobs, w.total_slots));
-	const served = new Set(liveWorkers.flatMap((w) => w.rows.map((row) => row.queue)));
+	const serving = liveWorkers.flatMap((w) => w.rows).filter((row) => row.state !== 'draining');
+	const served = new Set(serving.map((row) => row.queue));
 	const unservedQueues = queues.filter((q) => !served.has(q.queue)).map((q) => q.queue);
 	const others = liveWorkers.filter((w) => w.version && w.version !== version);
 	return h(

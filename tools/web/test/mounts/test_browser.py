@@ -44,6 +44,8 @@ def test_dashboard_works_in_a_browser_until_the_login_expires(app, page):
     page.clear_cookies()
     page.get("alert", "Your login has expired")
     assert not page.find_all("textbox", "Password")
+    page.set_cookie(app.origin, READER["Cookie"])
+    page.get("button", "Grace")
 
 
 @pytest.mark.mounts("express5")
