@@ -452,7 +452,7 @@ Errors: 42501 if you cannot read the queue; 22023 if an argument is invalid.';
 CREATE FUNCTION jobq._list_jobs(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
 	has_text text DEFAULT NULL, error_kind text DEFAULT NULL, max_jobs int DEFAULT 50,
-	has_fields jsonb DEFAULT NULL, problem text DEFAULT NULL, except_kinds text[] DEFAULT NULL,
+	has_fields jsonb DEFAULT NULL, problem text DEFAULT NULL, except_errors text[] DEFAULT NULL,
 	unnamed boolean DEFAULT NULL, name_or_key text DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
 		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
@@ -468,7 +468,7 @@ COMMENT ON FUNCTION jobq._list_jobs IS
   is looked up where Django and Celery tasks keep their keyword arguments.
 - problem: Matches the jobs behind this kind of problems() row: no_handler, no_transaction,
   retrying_jobs or dead_jobs. Any other value matches nothing.
-- except_kinds: With the problem dead_jobs, the error kinds to leave out.
+- except_errors: With the problem dead_jobs, the dashboard''s hashes of error kinds to leave out.
 - unnamed: If true, matches jobs without a name.
 - name_or_key: Matches jobs with this name or unique key.';
 

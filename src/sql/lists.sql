@@ -44,7 +44,7 @@ problems() counts these jobs, and _list_jobs() lists them. Look them up by ID.';
 
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
 	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
-	has_fields jsonb, of_problem text, except_kinds text[], unnamed boolean, name_or_key text,
+	has_fields jsonb, of_problem text, except_errors text[], unnamed boolean, name_or_key text,
 	reported_dead_jobs bigint[])
 	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)
 	LANGUAGE sql STABLE
@@ -70,7 +70,8 @@ WITH walk AS (
 					AND EXISTS (
 						SELECT FROM jobq_internal.dead_letter_kind d
 						WHERE d.id = w.id AND (NOT d.outdated OR d.reason = 'expired') IS TRUE
-							AND (d.kind = ANY (except_kinds)) IS NOT TRUE
+							AND ('error ' || hashtext(d.kind)::oid = ANY (except_errors))
+								IS NOT TRUE
 						OFFSET 0) END
 			AND (has IS NULL OR w.payload @> has)
 			AND (has_fields IS NULL OR NOT EXISTS (

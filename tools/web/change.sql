@@ -14,8 +14,7 @@ SELECT jobq.resume_queue($1::jsonb ->> 'queue')::text AS result
 
 --- purge_queue manage
 SELECT jobq.purge_queue($1::jsonb ->> 'queue',
-	ARRAY(SELECT s FROM jsonb_array_elements_text($1::jsonb -> 'states') s),
-	(('{"max_jobs": 2147483647}' || $1::jsonb) ->> 'max_jobs')::int) AS result
+	ARRAY(SELECT s FROM jsonb_array_elements_text($1::jsonb -> 'states') s)) AS result
 
 --- alter_queue manage
 SELECT jobq.alter_queue($1::jsonb ->> 'queue',
@@ -34,20 +33,9 @@ SELECT jobq.start_handlers()::text AS result WHERE $1::jsonb IS NOT NULL
 
 --- redrive manage
 -- Skip outdated jobs, which only retry_job accepts.
-SELECT jobq.redrive($1::jsonb ->> 'queue',
-	CASE WHEN $1::jsonb ? 'job_ids' THEN ARRAY(
-		SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-		WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated))
-		ELSE '[0:0]={0}' END,
-	max_jobs => coalesce(($1::jsonb ->> 'max_jobs')::int, 1000),
-	error_kind => CASE WHEN NOT $1::jsonb ? 'error_kind' THEN '@any'
-		WHEN current_setting('jobq_web.payloads') = 'shown'
-			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$'
-		THEN $1::jsonb ->> 'error_kind'
-		ELSE (SELECT e.error_kind
-			FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
-			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind') END)
-	AS result
+SELECT jobq.redrive($1::jsonb ->> 'queue', ARRAY(
+	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
+	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated))) AS result
 
 --- retry_job manage
 -- If the request has a payload, save it first.

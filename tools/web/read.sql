@@ -124,11 +124,7 @@ FROM jobq._list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->>
 			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind'),
 				'0') END,
 	CASE WHEN $1::jsonb ? 'bulk' THEN 500 ELSE 50 END, $1::jsonb -> 'has_fields',
-	$1::jsonb ->> 'problem',
-	CASE WHEN $1::jsonb ? 'except_errors' THEN ARRAY(SELECT e.error_kind
-		FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
-		WHERE 'error ' || hashtext(e.error_kind)::oid
-			= ANY (string_to_array($1::jsonb ->> 'except_errors', ','))) END,
+	$1::jsonb ->> 'problem', string_to_array($1::jsonb ->> 'except_errors', ','),
 	$1::jsonb ? 'unnamed', $1::jsonb ->> 'name_or_key') j
 WHERE current_setting('jobq_web.payloads') = 'shown' OR NOT $1::jsonb ?| '{has,has_text,has_fields}'
 

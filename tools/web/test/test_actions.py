@@ -24,6 +24,10 @@ BLOCKED = 3 * READY + FAIL
 RETRYING = READY + "SELECT jobq.fail(job_id, token, 'no', '1 day')" + CLAIM
 SCHEDULE = "SELECT jobq.schedule('{q}', '30 2 29 2 *', '{q}');"
 WORKER = "SELECT jobq.report_worker('{q}', ARRAY['{q}']);"
+LOST = (
+    "INSERT INTO jobq_internal.lost_job"
+    " SELECT 1, id, now() FROM jobq_internal.queue WHERE name = '{q}';"
+)
 CANCEL = "SELECT jobq.cancel({job});"
 DELETE = "SELECT jobq.delete_jobs(ARRAY[{job}]);"
 REDRIVE = "SELECT jobq.redrive('{q}');"
@@ -129,8 +133,8 @@ ACTIONS = [
            {"Concurrent jobs": "5"}),
     Action("enqueue", "", QUEUE, ["Enqueue", "Enqueue"], "Enqueued job", ["ready {}"],
            {"SELECT jobq.drop_queue('{q}')": "Check that the queue exists"}),
-    Action("purge_queue", DEAD, QUEUE + "/dead", ["Purge", "Delete"], "Deleted 1 job.", [],
-           {REDRIVE: NOTHING}),
+    Action("purge_queue", LOST, "overview", ["Delete records", "Delete records"],
+           "Deleted 1 record.", [], {"SELECT jobq.purge_queue('{q}', '{{lost}}')": NOTHING}),
     Action("redrive", DEAD, QUEUE + "/dead", ["Retry 1 job"], "Requeued 1 job.", ["ready 1"],
            {CANCEL: NOTHING}, select_all=True),
     Action("run_now", DELAYED, QUEUE + "/delayed", ["Run 1 job now", "Run 1 job now"],
@@ -245,7 +249,9 @@ def run_action(web, page, action, queue, change):
         # A slow second click lands on whatever has replaced the button.
         until(lambda: script("return document.querySelector('#main').innerText") != drawn, "redraw")
         click_at(page, point)
-    assert script("return changes") == [f"api/{action.statement}"]
+    # A bulk action sends nothing if none of its jobs still match.
+    skipped = change and action.buttons[0].endswith(" all")
+    assert script("return changes") == ([] if skipped else [f"api/{action.statement}"])
     until(lambda: facts() == expected_facts, f"{facts()} did not become {expected_facts}")
 
     for name, text in action.fields.items() if refused else ():

@@ -92,7 +92,9 @@ def expected_jobs(web, screen, text, row):
     """Returns the jobs that a link stands for, judging only by the screen that it is on."""
 
     def jobs(condition, *values):
-        return {job for (job,) in web.sql(f"SELECT job_id FROM jobq.jobs WHERE {condition}", *values)}
+        return {
+            job for (job,) in web.sql(f"SELECT job_id FROM jobq.jobs WHERE {condition}", *values)
+        }
 
     place = screen.partition("/")[2]
     if text == "View jobs":

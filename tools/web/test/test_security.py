@@ -179,7 +179,6 @@ def test_hidden_payloads_do_not_leak_through_worker_output(web):
     for given, n in ((kind, 0), (hashed, 1)):
         values = {"queue": "mail", "state": "dead", "error_kind": given}
         assert len(web.call("list_jobs", values, session)[1]["rows"]) == n
-        assert web.call("redrive", values, session)[1] == {"result": n}
 
 
 def test_deeply_nested_payload_stays_within_the_response_limit(web):
