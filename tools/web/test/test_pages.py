@@ -778,7 +778,7 @@ def test_an_outdated_job_is_retried_only_on_its_own_page(web, open_page):
     page.wait_for_text("Requeued 1 job.")
     assert web.sql("SELECT job_id FROM jobq.dead_letters") == [(old,)]
     page.click(str(old))
-    page.wait_for_text("The job is outdated.")
+    page.wait_for_text("The job is outdated")
     page.click("Retry")
     page.click("Retry", page.get("dialog", "Retry it anyway?"))
     page.wait_for_text("Job requeued.")
