@@ -29,7 +29,7 @@ SELECT jobq.alter_queue($1::jsonb ->> 'queue',
 WHERE jobq._require_unchanged($1::jsonb)
 
 --- start_handlers grant
-SELECT jobq.start_handlers()::text AS result WHERE $1::jsonb IS NOT NULL
+SELECT jobq.start_handlers() AS result WHERE $1::jsonb IS NOT NULL
 
 --- redrive manage
 -- Skip outdated jobs, which only retry_job accepts.
@@ -118,7 +118,7 @@ SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 	SELECT j.job_id FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i, jobq.job(i::bigint) j
 	WHERE j.state <> 'dead' AND (j.state <> 'suspended' OR 0 = (
 		SELECT count(*) FROM jobq.signals s WHERE s.job_id = j.job_id AND s.status = 'waiting'))))
-WHERE status IN ('ok', 'replayed')
+WHERE status IN ('ok', 'pending', 'replayed')
 
 --- run_job_now manage
 SELECT r.status AS result
@@ -135,15 +135,18 @@ SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 WHERE status = 'ok'
 
 --- cancel own
--- If "states" is given, skip jobs that are no longer in one of those states, as in delete_jobs.
+-- Skip jobs that are no longer in one of the given states. Roll back if a job has died while
+-- cancel() waited for its lock, or we would unblock its group.
 SELECT count(*) AS result
 FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-WHERE CASE WHEN NOT $1::jsonb ? 'states'
-		OR $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)
-	THEN jobq.cancel(i::bigint) IN ('cancelled', 'active') END
+WHERE CASE WHEN $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)
+	THEN CASE jobq.cancel(i::bigint) WHEN 'not_found' THEN false
+		WHEN 'finished' THEN NOT jobq._require_unchanged(jsonb_build_object('job_id', i,
+			'seen', '{"state": ["completed", "cancelled", "expired"]}'::jsonb))
+		ELSE true END END
 
 --- cancel_job own
--- The job may die while cancel() waits for its lock. Roll back then, or we would unblock its group.
+-- As above, the job may die while cancel() waits.
 SELECT status AS result
 FROM jobq.cancel(CASE WHEN jobq._require_unchanged($1::jsonb)
 	THEN ($1::jsonb ->> 'job_id')::bigint END) status
@@ -158,8 +161,7 @@ FROM jobq.delete_jobs(CASE WHEN jobq._require_unchanged($1::jsonb)
 --- delete_jobs manage
 SELECT count(*) AS result FROM jobq.delete_jobs(ARRAY(
 	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-	WHERE NOT $1::jsonb ? 'states'
-		OR $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)))
+	WHERE $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)))
 WHERE status = 'ok'
 
 --- alter_job manage

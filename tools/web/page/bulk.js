@@ -18,7 +18,7 @@ import { CONFIRMATION_TEXT } from './fixes.js';
 import { formatNumber, pluralize, sum } from './format.js';
 
 const BATCH_SIZE = 500;
-const LOCK_ERRORS = ['55P03', '40P01']; // lock timeout and deadlock
+const LOCK_ERRORS = ['55P03', '40P01', '55000']; // timeout, deadlock, or a change during the wait
 const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 const UNFINISHED = [...WAITING, 'active'];
 

@@ -139,17 +139,17 @@ function checkbox(label, ids) {
 // Returns the buttons for the selected jobs. Each button acts only on jobs in an eligible state.
 function selectedButtons(queue, found) {
 	const makeButton = (method, states, verb, done, more) => {
-		const job_ids = found
+		const jobs = found
 			.filter((job) => selectedIds.has(job.id) && states.includes(job.state))
-			.filter((job) => method !== 'redrive' || !job.outdated)
-			.map((job) => job.id);
+			.filter((job) => method !== 'redrive' || !job.outdated);
+		const job_ids = jobs.map((job) => job.id);
 		const suffix = method === 'run_now' ? ' now' : '';
 		const label = `${verb} ${pluralize(job_ids.length, 'job')}${suffix}`;
 		return (
 			job_ids.length > 0 &&
 			actionButton(label, {
 				call: method,
-				values: { queue, job_ids, states },
+				values: { queue, job_ids, states: [...new Set(jobs.map((job) => job.state))] },
 				queue,
 				prompt: more.about && `${label}?`,
 				...more,

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import psycopg
+import pytest
 from browser import until
 from pictures import maybe_take_pictures
 
@@ -54,6 +55,7 @@ SELECT ARRAY(SELECT concat_ws(' ', state, payload, CASE WHEN outdated THEN 'outd
             pause_reason)
         FROM jobq.queues WHERE queue = '{q}' AND (paused OR concurrency IS NOT NULL))
     || ARRAY(SELECT 'schedule ' || state FROM jobq.schedules WHERE queue = '{q}')
+    || ARRAY(SELECT 'lost' FROM jobq_internal.lost_job)
     || ARRAY(SELECT 'draining' FROM jobq_internal.draining_worker WHERE worker = '{q}')
 """
 
@@ -140,7 +142,7 @@ ACTIONS = [
     Action("run_now", DELAYED, QUEUE + "/delayed", ["Run 1 job now", "Run 1 job now"],
            "Promoted 1 job", ["ready 1"], {RUN_NOW + FAIL: NOTHING}, select_all=True),
     Action("cancel", READY, QUEUE + "/ready", ["Cancel 1 job", "Cancel 1 job"],
-           "Cancelled 1 job.", ["cancelled 1"], {FAIL: NOTHING}, select_all=True),
+           "Cancelled 1 job.", ["cancelled 1"], {FAIL: NOTHING, START: NOTHING}, select_all=True),
     Action("delete_jobs", DEAD, QUEUE + "/dead", ["Delete all", "Delete 1 job"],
            "Deleted 1 job.", [], {REDRIVE: "Deleted 0 jobs."}),
     Action("retry_jobs", DEAD, QUEUE + "/dead", ["Retry all", "Retry 1 job"],
@@ -280,16 +282,17 @@ def test_every_action_runs_once_and_reports_what_happened(web, open_page):
         run_action(web, page, action, f"q{n:02}", change)
 
 
-def test_cancel_is_rolled_back_if_the_job_dies_while_it_waits_for_the_lock(web):
+@pytest.mark.parametrize("statement", ["cancel_job", "cancel"])
+def test_cancel_is_rolled_back_if_the_job_dies_while_it_waits_for_the_lock(web, statement):
     web.queue("mail", ", on_dead => 'block'")
     run_sql(web, 2 * READY, q="mail")
     [lease] = web.sql("SELECT job_id, token FROM jobq.dequeue('mail', lease => '1 hour')")
-    request = {"job_id": lease[0], "seen": {"state": "active"}}
+    request = {"job_id": lease[0], "job_ids": [lease[0]], "states": ["active"]}
     with ThreadPoolExecutor() as pool, psycopg.connect(dbname=web.database) as worker:
         worker.execute("SELECT jobq.fail(%s, %s, 'no', retry => false)", lease)
-        reply = pool.submit(web.call, "cancel_job", request, web.sign_in("ops"))
-        until(lambda: web.sql("SELECT FROM pg_locks WHERE NOT granted"), "cancel() did not wait")
-    assert reply.result()[1]["message"] == f"job {lease[0]} has just finished"
+        reply = pool.submit(web.call, statement, request, web.sign_in("ops"))
+        until(lambda: web.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), "cancel() did not wait")
+    assert reply.result()[1]["detail"] == NOTHING
     assert web.sql(FACTS.format(q="mail")) == [(["dead 1", "ready 1", "group blocked"],)]
 
 

@@ -1129,7 +1129,7 @@ def test_privileges_apply_per_queue(web, open_page):
     page.wait_for_text("grant_queue('orders', 'reader', '{read}')")
     web.sql("SELECT jobq.grant_queue('orders', 'reader', '{read}')")
     page.get("row", "no stock")
-    web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker TO watcher")
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker, jobq.undrain_worker TO watcher")
     open_page("watcher", "workers").get("button", "Drain")
 
 
