@@ -64,6 +64,8 @@ def test_drained_and_lagging_queues_are_recognizable_at_any_width(web, open_page
 
     page.show(web.url, f"queue/{drained}")
     page.wait_for_text("1 draining")
+    maybe_take_pictures(page, "drained-queue")
     page.show(web.url, "workers")
     page.wait_for_text(f"No worker for {drained}")
+    maybe_take_pictures(page, "drained-workers")
     assert all(page.in_view(t) for t in page.driver.find_elements("css selector", ".tile"))
