@@ -26,7 +26,9 @@ my $before = sql($states);
 
 # These functions are plain SQL or depend only on their arguments, so they are allowed to succeed.
 my %plain =
-  map { $_ => 1 } qw(clock discard_outbox _error_kind outboxes retry_outbox schedule_next);
+  map { $_ => 1 }
+  qw(clock discard_outbox _error_kind outboxes _require _require_unchanged retry_outbox
+  schedule_next);
 
 sub all_refused
 {

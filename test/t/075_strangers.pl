@@ -119,6 +119,7 @@ my %arguments = (
 	await => ["$active, $token, '{$done}'"],
 	end_leases => [ q{'w', 'q'}, q{'w'} ],
 	events => [ '', q{queue => 'q'} ],
+	_require => [q{true, 'n'}],
 	_require_unchanged => [ map { qq{'{"job_id": $_, "seen": {"state": "ready"}}'} } @jobs ],
 	_job_stats => [ '', q{'q'}, q{per => 'group'} ],
 	_list_failures => [q{'q', '-infinity', 'infinity'}],

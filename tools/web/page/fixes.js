@@ -192,7 +192,7 @@ export function fixButton(p, style) {
 				{ concurrency: 'Concurrent jobs', rate_limit: 'Jobs per interval' }[argument] ??
 				argument;
 			return makeButton('Raise limit', `Updated the limit for ${queue}.`, {
-				values: { queue },
+				values: { queue, seen: { [argument]: value } },
 				prompt: `Raise the limit for ${queue}`,
 				confirmLabel: 'Save',
 				inputs: [{ label, name: argument, value, type: 'number', min: 1 }],

@@ -204,7 +204,6 @@ def check_layout(page, name):
 
 def check_bad_host(web, page, night):
     """Drains the host in four clicks through Failures, and then in three through Workers."""
-    web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker, jobq.undrain_worker TO ops")
 
     def heartbeat():
         night.set_clock(night.at(9, 32))
@@ -269,6 +268,7 @@ def test_a_night_of_incidents_can_be_investigated_and_fixed(web, open_page):
     at = night.at
     outage = {f.job for f in night.between(at(3), at(4)) if f.error == REFUSED}
 
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker, jobq.undrain_worker TO ops")
     page = open_page(screen="failures")
     check_failures_screen(page, night, at(-2), at(10))
     assert re.search(r"v2\s+at\s+(\S+ )?07:10", page.text()) and "v1" not in page.text()
