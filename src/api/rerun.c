@@ -180,7 +180,7 @@ jobq_can_rerun(PG_FUNCTION_ARGS)
 	bool accepted;
 
 	(void) check_call_allowed("_can_rerun", CALL_READS);
-	outcome = store_finished_find(&lookup, GetActiveSnapshot(), PG_GETARG_INT64(0));
+	outcome = store_finished_find(&lookup, GetActiveSnapshot(), arg_int64(fcinfo, 0, "job_id"));
 	queue =
 		outcome == OUTCOME_NONE || outcome == OUTCOME_DEAD ? NULL : queue_by_id(lookup.queue_id);
 	accepted = queue != NULL &&

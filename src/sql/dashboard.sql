@@ -79,7 +79,7 @@ object maps each property to the expected value, or to an array of acceptable va
 locks, so it only notices changes that have been committed.';
 
 CREATE FUNCTION jobq._can_rerun(job_id bigint)
-	RETURNS boolean LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_can_rerun';
+	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_can_rerun';
 COMMENT ON FUNCTION jobq._can_rerun IS
 'Internal: returns true if you can read the job, and it is completed, cancelled or expired and had
 no dependencies or batch of its own, as rerun() requires.';

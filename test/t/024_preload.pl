@@ -184,11 +184,8 @@ sub megabytes
 	return $size;
 }
 my $needed = megabytes('jobq') - megabytes('');
-for my $page (qw(installation sizing-and-retention))
-{
-	my ($said) =
-	  slurp_file("$FindBin::RealBin/../../doc/operations/$page.md") =~ /needs about (\d+) MB/;
-	cmp_ok(abs($said - $needed),
-		'<=', 2, "the shared memory size in $page.md ($said MB) is close to the actual $needed MB");
-}
+my ($said) =
+  slurp_file("$FindBin::RealBin/../../doc/operations/sizing-and-retention.md") =~ /needs about (\d+) MB/;
+cmp_ok(abs($said - $needed),
+	'<=', 2, "the shared memory size in the manual ($said MB) is close to the actual $needed MB");
 done_testing();

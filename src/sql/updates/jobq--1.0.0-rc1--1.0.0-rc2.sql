@@ -53,16 +53,17 @@ BEGIN
 END
 $$;
 
--- Replaces a new function's default privileges with a grant to the database owner, as end.sql does.
-CREATE PROCEDURE jobq_internal.restrict_to_owner(target regproc)
+-- Replaces new objects' default privileges with a grant to the database owner, as end.sql does.
+CREATE PROCEDURE jobq_internal.restrict_to_owner(kind text, names text)
 	LANGUAGE plpgsql
 AS $$
 BEGIN
-	EXECUTE format('REVOKE ALL ON ROUTINE %s FROM %s', target, (
-		SELECT concat_ws(', ', 'PUBLIC', string_agg(a.grantee::regrole::text, ', '))
-		FROM pg_proc p, aclexplode(p.proacl) a
-		WHERE p.oid = target AND a.grantee NOT IN (0, p.proowner)));
-	EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO pg_database_owner WITH GRANT OPTION', target);
+	EXECUTE format('REVOKE ALL ON %s %s FROM %s', kind, names, (
+		SELECT concat_ws(', ', 'PUBLIC', string_agg(DISTINCT a.grantee::regrole::text, ', '))
+		FROM pg_default_acl d, aclexplode(d.defaclacl) a
+		WHERE pg_get_userbyid(d.defaclrole) = current_user AND a.grantee NOT IN (0, d.defaclrole)));
+	EXECUTE format('GRANT %s ON %s %s TO pg_database_owner WITH GRANT OPTION',
+		CASE kind WHEN 'TABLE' THEN 'SELECT' ELSE 'EXECUTE' END, kind, names);
 END
 $$;
 
@@ -106,7 +107,7 @@ BEGIN
 
 	ALTER TABLE jobq_internal.outbox_sender ADD timeline text, ADD synchronous boolean;
 	CREATE INDEX outbox_received ON jobq.outbox (received_at) WHERE error IS NULL;
-	CALL jobq_internal.restrict_to_owner('jobq_internal.prepare_for_failover');
+	CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq_internal.prepare_for_failover');
 END
 $do$;
 
@@ -156,14 +157,85 @@ CREATE FUNCTION jobq._discarded_child(job_id bigint, token bigint, job_ids bigin
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_discarded_child';
 CREATE FUNCTION jobq._is_running(tag text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_running';
-CALL jobq_internal.restrict_to_owner('jobq.continue_as_new');
-CALL jobq_internal.restrict_to_owner('jobq._step');
-CALL jobq_internal.restrict_to_owner('jobq._start_step');
-CALL jobq_internal.restrict_to_owner('jobq._spawn');
-CALL jobq_internal.restrict_to_owner('jobq._discarded_child');
-CALL jobq_internal.restrict_to_owner('jobq._is_running');
-GRANT EXECUTE ON FUNCTION jobq.continue_as_new, jobq._step, jobq._start_step, jobq._spawn,
-	jobq._discarded_child, jobq._is_running TO PUBLIC;
+CREATE FUNCTION jobq._require(ok boolean, message text)
+	RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	IF ok THEN
+		RETURN true;
+	END IF;
+	RAISE object_not_in_prerequisite_state USING MESSAGE = coalesce(message, 'the request failed'),
+		DETAIL = 'Nothing was changed.';
+END
+$$;
+CREATE FUNCTION jobq._require_unchanged(request jsonb)
+	RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	of_queue text := request ->> 'queue';
+	of_group text := request ->> 'group_key';
+	subject text;
+	actual jsonb;
+	change text;
+BEGIN
+	IF request -> 'seen' IS NULL THEN
+		RETURN true;
+	ELSIF request ? 'job_id' THEN
+		subject := 'job ' || (request ->> 'job_id')::bigint;
+		SELECT jsonb_build_object('state', j.state, 'outdated', j.outdated, 'priority', j.priority,
+			'start_time', j.run_at, 'payload_hash', CASE current_setting('jobq_web.payloads', true)
+				WHEN 'shown' THEN hashtext(j.payload::text) END)
+		INTO actual
+		FROM jobq.job((request ->> 'job_id')::bigint) j;
+	ELSIF request ? 'group_key' THEN
+		-- A group with no jobs and no settings has no row.
+		subject := format('group "%s"', of_group);
+		SELECT jsonb_build_object('paused', coalesce(g.blocked_reason LIKE '%paused', false),
+			'blocking_job',
+			CASE WHEN g.blocked_reason LIKE 'dead job%' THEN g.head_job_id::text END,
+			'weight', g.weight, 'concurrency', g.concurrency, 'rate_limit', g.rate_limit,
+			'rate_interval', g.rate_interval)
+		INTO actual
+		FROM (SELECT) one
+			LEFT JOIN jobq.groups g ON g.queue = of_queue AND g.group_key = of_group;
+	ELSE
+		subject := format('queue "%s"', of_queue);
+		SELECT jsonb_build_object('paused', q.paused, 'concurrency', q.concurrency,
+			'group_concurrency', q.group_concurrency, 'rate_limit', q.rate_limit,
+			'rate_interval', q.rate_interval)
+		INTO actual
+		FROM jobq.queues q
+		WHERE q.queue = of_queue;
+	END IF;
+	PERFORM jobq._require(actual IS NOT NULL, subject || ' no longer exists');
+
+	SELECT CASE WHEN s.key = 'state' THEN 'is now ' || a.value
+		WHEN s.key = 'payload_hash' THEN 'now has a different payload'
+		WHEN s.key = 'blocking_job' THEN
+			coalesce('is now blocked by job ' || a.value, 'is no longer blocked')
+		WHEN a.value = 'true' THEN 'is now ' || s.key
+		WHEN a.value = 'false' THEN 'is no longer ' || s.key
+		ELSE 'now has a different ' || replace(s.key, '_', ' ') END
+	INTO change
+	FROM jsonb_each(request -> 'seen') s, LATERAL (SELECT actual ->> s.key) a (value)
+	WHERE s.value @> (actual -> s.key) IS NOT TRUE
+	ORDER BY s.key <> 'state'
+	LIMIT 1;
+	RETURN jobq._require(NOT FOUND, subject || ' ' || change);
+END
+$$;
+CREATE FUNCTION jobq._can_rerun(job_id bigint)
+	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_can_rerun';
+DO $do$
+DECLARE
+	names text := 'jobq.continue_as_new, jobq._step, jobq._start_step, jobq._spawn,
+		jobq._discarded_child, jobq._is_running, jobq._require, jobq._require_unchanged,
+		jobq._can_rerun';
+BEGIN
+	CALL jobq_internal.restrict_to_owner('ROUTINE', names);
+	EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO PUBLIC', names);
+END
+$do$;
 
 CALL jobq_internal.extend_signature('jobq.job', $$
 	(job_id bigint)
@@ -187,7 +259,8 @@ CALL jobq_internal.extend_signature('jobq._list_jobs', $$
 	(queue text, state text DEFAULT 'all', start_after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
 	has_text text DEFAULT NULL, error_kind text DEFAULT NULL, max_jobs int DEFAULT 50,
-	has_fields jsonb DEFAULT NULL)
+	has_fields jsonb DEFAULT NULL, problem text DEFAULT NULL, except_errors text[] DEFAULT NULL,
+	unnamed boolean DEFAULT NULL, name_or_key text DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
 		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,
 		run_at timestamptz, started_at timestamptz, finished_at timestamptz, result jsonb,
@@ -691,6 +764,251 @@ SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at,
 	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error,
 	r.queue
 FROM jobq_internal.readable_run r;
+
+CREATE VIEW jobq_internal.unrunnable_job AS
+SELECT j.id, j.name, j.created, j.returned, j.no_handler, j.group_key
+FROM jobq_internal.job j
+WHERE (j.no_handler OR j.no_transaction) AND j.run_at = ANY (ARRAY(
+	SELECT d.visible_at FROM jobq_internal.delayed d WHERE d.job_id = j.id
+	UNION ALL
+	SELECT r.since FROM jobq_internal.ready r WHERE r.job_id = j.id AND r.lane <> 1
+	UNION ALL
+	SELECT greatest(b.since, b.not_before) FROM jobq_internal.group_backlog b
+	WHERE b.job_id = j.id));
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq_internal.unrunnable_job');
+
+CALL jobq_internal.extend_signature('jobq_internal.job_page', $$
+	(of_queue int, in_state text, start_after text,
+	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
+	has_fields jsonb, of_problem text, except_errors text[], unnamed boolean, name_or_key text,
+	reported_dead_jobs bigint[])
+	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)$$);
+CREATE OR REPLACE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
+	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
+	has_fields jsonb, of_problem text, except_errors text[], unnamed boolean, name_or_key text,
+	reported_dead_jobs bigint[])
+	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH walk AS (
+	SELECT p.part, w.key, w.at, w.a, w.b, w.id, w.token, w.created,
+		w.id IS NOT NULL AND coalesce(extra.n, 0) = 0
+			AND (with_name IS NULL OR w.name = with_name)
+			AND (unnamed IS NOT TRUE OR w.name IS NULL)
+			AND (name_or_key IS NULL OR name_or_key IN (w.name, w.unique_key))
+			AND (in_group IS NULL OR w.group_key = in_group)
+			AND CASE WHEN of_problem IS NULL THEN true
+				WHEN of_problem IN ('no_handler', 'no_transaction') THEN EXISTS (
+					SELECT FROM jobq_internal.unrunnable_job u
+					WHERE u.id = w.id AND (u.no_handler IS TRUE) = (of_problem = 'no_handler')
+					OFFSET 0)
+				WHEN of_problem = 'retrying_jobs' THEN EXISTS (
+					SELECT FROM jobq_internal.job j
+					WHERE j.id = w.id AND coalesce(j.free_attempts, 0) < (
+						SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id)
+					OFFSET 0)
+				WHEN of_problem = 'dead_jobs' THEN w.id NOT IN (SELECT unnest(reported_dead_jobs))
+					AND EXISTS (
+						SELECT FROM jobq_internal.dead_letter_kind d
+						WHERE d.id = w.id AND (NOT d.outdated OR d.reason = 'expired') IS TRUE
+							AND ('error ' || hashtext(d.kind)::oid = ANY (except_errors))
+								IS NOT TRUE
+						OFFSET 0) END
+			AND (has IS NULL OR w.payload @> has)
+			AND (has_fields IS NULL OR NOT EXISTS (
+				SELECT FROM jsonb_each_text(has_fields) f
+				WHERE f.value IS DISTINCT FROM coalesce(w.payload #>> string_to_array(f.key, '.'),
+					w.payload -> 'kwargs' #>> string_to_array(f.key, '.'),
+					w.payload -> 'body' -> 1 #>> string_to_array(f.key, '.'))))
+			AND (has_text IS NULL OR EXISTS (
+				SELECT FROM jsonb_path_query(w.payload,
+					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
+				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)) AS listed
+	FROM jobq_internal.remaining_parts(CASE in_state
+			-- For ready jobs, the part number is the lane number.
+			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
+			WHEN 'all' THEN CASE
+				WHEN of_problem = 'dead_jobs' THEN ARRAY[9]
+				-- The other problems concern unfinished jobs that have been dequeued before.
+				WHEN of_problem IS NOT NULL THEN ARRAY[0, 2, 4, 5, 8]
+				WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4, 5, 6, 7, 8, 9, 10]
+				ELSE ARRAY[2, 5, 6, 7, 8, 9, 10] END
+			WHEN 'delayed' THEN ARRAY[5]
+			WHEN 'suspended' THEN ARRAY[6]
+			WHEN 'pending' THEN ARRAY[7]
+			WHEN 'active' THEN ARRAY[8]
+			WHEN 'dead' THEN ARRAY[9]
+			ELSE ARRAY[10] END, format('jobs/%s/%s/', of_queue, in_state), start_after) p,
+		-- Every row carries its sort keys for the cursor, but id is NULL unless the row represents
+		-- a job in the requested state.
+		LATERAL (
+			SELECT t.key, t.at, t.a, t.b, t.token, j.*
+			FROM (
+				-- Ready jobs that have no group.
+				(SELECT NULL AS key, NULL::timestamptz AS at, r.priority::bigint AS a, r.seq AS b,
+					NULL::bigint AS token, r.job_id, r.job_tid
+				FROM jobq_internal.ready r
+				WHERE p.part IN (0, 1, 4) AND r.queue_id = of_queue AND r.lane = p.part
+					AND (r.priority, r.seq) > (coalesce(p.a, -32769), coalesce(p.b, 0))
+				ORDER BY r.priority, r.seq)
+				UNION ALL
+				-- Ready jobs in group backlogs.
+				SELECT g.group_key, NULL, g.id, coalesce(n.group_seq, 9223372036854775807), NULL,
+					CASE WHEN n.not_before IS NULL THEN n.job_id END, n.job_tid
+				FROM (SELECT g.group_key, g.id
+						FROM jobq_internal.job_group g
+						WHERE p.part = 2 AND g.queue_id = of_queue
+							AND g.group_key >= coalesce(in_group, p.key, '')
+						ORDER BY g.group_key
+						LIMIT CASE WHEN in_group IS NOT NULL THEN 1 END) g
+					LEFT JOIN LATERAL (SELECT n.group_seq, n.not_before, n.job_id, n.job_tid
+						FROM jobq_internal.group_backlog n
+						WHERE n.group_id = g.id AND n.group_seq >
+							CASE WHEN g.id = p.a THEN p.b ELSE -9223372036854775808 END
+						ORDER BY n.group_seq) n ON true
+				WHERE in_group IS NULL OR g.group_key = in_group
+				UNION ALL
+				-- Delayed, suspended or pending jobs. If the delayed row belongs to a group, we
+				-- list the group's first job.
+				(SELECT NULL, d.visible_at, NULL, d.job_id, NULL,
+					CASE WHEN d.group_id > 0 THEN (
+						SELECT CASE WHEN n.not_before IS NOT NULL
+							AND (n.suspended IS TRUE) = (p.part = 6) THEN n.job_id END
+						FROM jobq_internal.group_backlog n
+						WHERE n.group_id = d.group_id AND n.group_seq >=
+							CASE d.job_id WHEN d.group_id THEN d.from_group_seq ELSE d.job_id END
+						ORDER BY n.group_seq, n.version DESC
+						LIMIT 1)
+					WHEN (d.suspended IS TRUE) = (p.part = 6) THEN d.job_id END, d.job_tid
+				FROM jobq_internal.delayed d
+				WHERE p.part IN (5, 6, 7) AND d.queue_id = of_queue
+					AND (d.visible_at, d.job_id) > (
+						CASE p.part WHEN 7 THEN 'infinity' ELSE coalesce(p.at, '-infinity') END,
+						coalesce(p.b, 0))
+					AND d.visible_at <=
+						CASE p.part WHEN 5 THEN timestamptz '9999-01-01Z' ELSE 'infinity' END
+				ORDER BY d.visible_at, d.job_id)
+				UNION ALL
+				-- Active jobs. Other queues' leases are few, so we skip them without counting them
+				-- toward the row limit.
+				SELECT NULL, NULL, l.token, i.n, l.token, i.job_id, NULL
+				FROM (SELECT l.token, l.job_ids
+						FROM jobq_internal.lease l
+						WHERE p.part = 8 AND l.token >= coalesce(p.a, 0) AND l.queue_id = of_queue
+						ORDER BY l.token) l,
+					unnest(l.job_ids) WITH ORDINALITY i (job_id, n)
+				WHERE (l.token = p.a AND i.n <= p.b) IS NOT TRUE
+			) t
+				-- Try job_tid first: it is usually still valid, and saves an index lookup.
+				LEFT JOIN LATERAL (SELECT j.id, j.created, j.name, j.group_key, j.unique_key,
+						j.payload
+					FROM jobq_internal.job j
+					WHERE j.ctid = t.job_tid AND (j.id = t.job_id) IS TRUE
+					UNION ALL
+					SELECT j.id, j.created, j.name, j.group_key, j.unique_key, j.payload
+					FROM jobq_internal.job j
+					WHERE j.id = t.job_id AND (j.left_token >= t.token) IS NOT TRUE
+					LIMIT 1) j ON true
+			UNION ALL
+			-- Dead jobs.
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key,
+				d.unique_key, d.payload
+			FROM jobq_internal.dead_letter d
+			WHERE p.part = 9 AND of_kind IS NULL AND d.queue_id = of_queue
+				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
+			ORDER BY d.died DESC, d.id DESC)
+			UNION ALL
+			-- Dead jobs filtered by error kind, which uses a different index.
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key,
+				d.unique_key, d.payload
+			FROM jobq_internal.dead_letter_kind d
+			WHERE p.part = 9 AND d.queue_id = of_queue AND d.kind = of_kind
+				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
+			ORDER BY d.died DESC, d.id DESC)
+			UNION ALL
+			-- Finished jobs.
+			(SELECT NULL, NULL, h.id, NULL, NULL,
+				CASE WHEN h.state = CASE in_state
+						WHEN 'completed' THEN 'c' WHEN 'cancelled' THEN 'x' WHEN 'expired' THEN 'e'
+						ELSE h.state END
+					THEN h.id END,
+				h.created, h.name, h.group_key, h.unique_key, h.payload
+			FROM jobq_internal.history h
+			-- Avoid writing queue_id = of_queue, which would let the planner use the index on id.
+			WHERE p.part = 10 AND h.queue_id >= of_queue
+				AND (h.queue_id, h.id) < (of_queue, coalesce(p.a, 9223372036854775807))
+			ORDER BY h.queue_id DESC, h.id DESC)
+		) w
+		-- To bound the cost of a text search, count every 500 bytes of payload as an extra row.
+		LEFT JOIN LATERAL (SELECT generate_series(0, octet_length(w.payload::text) / 500)
+			WHERE has_text IS NOT NULL) extra (n) ON true
+	LIMIT 20000
+)
+SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,
+	CASE WHEN w.looked = 20000 OR row_number() OVER () = max_jobs
+		THEN format('jobs/%s/%s/', of_queue, in_state)
+			|| jobq_internal.page_cursor(w.part, w.key, w.at, w.a, w.b) END
+FROM (SELECT *, row_number() OVER () AS looked FROM walk) w
+WHERE w.listed OR w.looked = 20000
+LIMIT max_jobs;
+END;
+
+CREATE OR REPLACE FUNCTION jobq_internal.search_rows(word text, seen int[], readable int[])
+	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH q AS (
+	SELECT q.id, q.name FROM jobq_internal.queue q WHERE q.id = ANY (readable) ORDER BY q.id
+)
+(SELECT 'queue', q.name, q.name, NULL::bigint
+FROM jobq_internal.queue q
+WHERE q.id = ANY (seen) AND strpos(q.name, word) > 0
+ORDER BY q.id
+LIMIT 10)
+UNION ALL
+(SELECT 'unique_key', q.name, j.unique_key, j.id
+FROM q, LATERAL (SELECT j.unique_key, j.id
+	FROM jobq_internal.job j
+	WHERE j.queue_id = q.id AND j.unique_key >= word AND j.outdated IS NOT TRUE
+	ORDER BY j.unique_key
+	LIMIT 10) j
+WHERE starts_with(j.unique_key, word)
+LIMIT 10)
+UNION ALL
+(SELECT 'dead_key', q.name, d.unique_key, d.id
+FROM q, LATERAL (SELECT d.unique_key, d.id
+	FROM jobq_internal.dead_letter d
+	WHERE d.queue_id = q.id AND d.unique_key >= word AND NOT d.outdated
+	ORDER BY d.unique_key
+	LIMIT 10) d
+WHERE starts_with(d.unique_key, word)
+LIMIT 10)
+UNION ALL
+(SELECT 'reserved_key', q.name, w.unique_key, w.job_id
+FROM q, LATERAL (SELECT w.unique_key, w.job_id, w.until
+	FROM jobq_internal.unique_window w
+	WHERE w.queue_id = q.id AND w.unique_key >= word
+	ORDER BY w.unique_key
+	LIMIT 10) w
+WHERE starts_with(w.unique_key, word) AND w.until > jobq.clock()
+LIMIT 10)
+UNION ALL
+(SELECT 'group', q.name, g.group_key, NULL
+FROM q, LATERAL (SELECT g.group_key
+	FROM jobq_internal.job_group g
+	WHERE g.queue_id = q.id AND g.group_key >= word
+	ORDER BY g.group_key
+	LIMIT 10) g
+WHERE starts_with(g.group_key, word)
+LIMIT 10)
+UNION ALL
+(SELECT 'worker', min((SELECT q.name FROM jobq_internal.queue q WHERE q.id = l.queue_id)), l.worker,
+	NULL
+FROM (SELECT l.worker, l.queue_id FROM jobq_internal.lease l ORDER BY l.token LIMIT 20000) l
+WHERE starts_with(l.worker, word) AND l.queue_id = ANY (readable)
+GROUP BY l.worker
+LIMIT 10);
+END;
 
 CREATE OR REPLACE FUNCTION jobq_internal.timeline_rows(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
@@ -1641,6 +1959,20 @@ END;
 -- Descriptions
 --
 
+COMMENT ON FUNCTION jobq._require IS
+'Internal: returns true if `ok` is true. Otherwise, raises 55000 with this message, which rolls back
+whatever the transaction has already changed.';
+
+COMMENT ON FUNCTION jobq._require_unchanged IS
+'Internal: like _require(), but checks that a job, group or queue is still as the user saw it. The
+request names it with job_id, with `queue` and group_key, or with just `queue`. Its optional `seen`
+object maps each property to the expected value, or to an array of acceptable values. It takes no
+locks, so it only notices changes that have been committed.';
+
+COMMENT ON FUNCTION jobq._can_rerun IS
+'Internal: returns true if you can read the job, and it is completed, cancelled or expired and had
+no dependencies or batch of its own, as rerun() requires.';
+
 COMMENT ON COLUMN jobq.dead_letters.reason IS
 '- max_attempts: The last attempt failed or timed out.
 - expired: The job would have expired before its next attempt, or expired after saving a step.
@@ -1662,7 +1994,8 @@ Arguments:
 - max_jobs: Maximum number of jobs, 1 to 1,000,000. Use it to retry a large number gradually.
   Default: no limit.
 - keep_steps: Pass false to restart workflows from the beginning. This discards their steps, their
-  waits and the signals those waits consumed.
+  waits and the signals those waits consumed. They forget their finished children, and the dead ones
+  become outdated.
 
 Each job keeps its ID and failure history, gets a full set of attempts, and has its crash count
 reset. It no longer expires, even if it was enqueued with expires_in. The jobq_origin header records
@@ -1867,6 +2200,22 @@ COMMENT ON COLUMN jobq.jobs.round IS
 'Starts at 1, and increases with each continue_as_new(). Attempts, failures and steps are those of
 the current round.';
 
+COMMENT ON FUNCTION jobq._list_jobs IS
+'Internal: like list_jobs(), with more filters.
+- has_fields: A JSON object that maps dotted paths to values, such as {"customer.id": "42"}. They
+  are compared as text, so "42" also matches the number 42. A path that is missing at the top level
+  is looked up where Django and Celery tasks keep their keyword arguments.
+- problem: Matches the jobs behind this kind of problems() row: no_handler, no_transaction,
+  retrying_jobs or dead_jobs. Any other value matches nothing.
+- except_errors: With the problem dead_jobs, the dashboard''s hashes of error kinds to leave out.
+- unnamed: If true, matches jobs without a name.
+- name_or_key: Matches jobs with this name or unique key.';
+
+COMMENT ON FUNCTION jobq._search IS
+'Internal: searches for a word as a job ID, a queue name substring, or a prefix of a unique key,
+group key or worker name. Returns up to 10 matches per kind: job, queue, unique_key (of an
+unfinished job), dead_key, reserved_key (by unique_for), group (if nonempty) or worker (if busy).';
+
 COMMENT ON FUNCTION jobq._dequeue_any IS
 'Internal: dequeue_any() for the client libraries, with four extra arguments:
 - max_each: Job limit for each element of queues. 0 means none for now, and NULL means up to
@@ -1922,6 +2271,14 @@ COMMENT ON FUNCTION jobq._discarded_child IS
 'Internal: returns the lowest of job_ids that is a dead child of this job with the reason
 `rejected`, or NULL. Raises JQ001 if the lease is lost.';
 
+COMMENT ON VIEW jobq_internal.unrunnable_job IS
+'Internal: waiting jobs that a worker released because it had no handler or no transaction for them.
+problems() counts these jobs, and _list_jobs() lists them. Look them up by ID.';
+
+COMMENT ON FUNCTION jobq_internal.job_page IS
+'Internal: finds the jobs for one list_jobs() page. token is set for active jobs.
+reported_dead_jobs holds the dead jobs that problems() reports under a kind other than dead_jobs.';
+
 COMMENT ON FUNCTION jobq.metrics IS
 'Returns all metrics for this database in Prometheus text format. Its cost depends on the number
 of queues, not jobs. Members of pg_monitor can call it.';
@@ -1976,6 +2333,24 @@ COMMENT ON FUNCTION jobq_internal.outboxes IS
 'Internal: lists outbox subscriptions. started is when the apply process started, and busy_since is
 when it began its current transaction. needs_resend means that a failover may have lost jobs, and
 synchronous that they were received with a synchronous standby.';
+
+COMMENT ON FUNCTION jobq.explain_job IS
+'Explains why a job is not running, or tells you which worker is running it. Each row has a
+machine-readable `kind`, a one-sentence `message` and, where possible, an SQL `fix` as in
+problems(). Returns no rows if job_id is NULL.
+
+It detects:
+- Delays, retry backoff and dependencies, including those that will never complete.
+- A dead, cancelled, expired or deleted job further upstream, within about 5,000 dependencies.
+- A dead child job, or a saved failure that a retry would replay.
+- A worker that released the job and gave a reason.
+- A paused queue or group, including who paused it, when and why.
+- Earlier jobs in the group, a group rate limit, or a dead job blocking the group.
+- A queue that has reached a limit.
+- An unresponsive worker or hung job occupying the group or the queue''s concurrency slots.
+- An in-database handler that is missing, is stopped, or cannot get or start an executor process.
+- Dequeue transactions that rolled back, or the session or prepared transaction locking the job.
+- A database copy that has not been adopted, or jobq.enabled being off.';
 
 COMMENT ON FUNCTION jobq.create_queue IS
 'Creates a queue, or updates its settings if it already exists. Returns true if the queue is new,
@@ -2053,6 +2428,9 @@ Errors:
 - 22023 if the settings are incompatible.
 - 55000 if you turn group_concurrency on or off while any group is not idle. Delayed and pending
   jobs join their groups later, under the new setting.';
+
+COMMENT ON COLUMN jobq.queues.paused_by IS
+'Role that paused the queue. For the user of a mounted dashboard, it is `"ada" via role app`.';
 
 COMMENT ON FUNCTION jobq.schedule IS
 'Creates or updates a schedule that enqueues jobs automatically. Returns the next run time, or NULL
