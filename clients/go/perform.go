@@ -117,7 +117,7 @@ func performRaw(
 		return performRaw(ctx, w, queue, name, next, p)
 	} else if hasContinued {
 		err = fmt.Errorf("jobq: job %q is still continuing as new after %d rounds: give it a "+
-			"reason to return, or test it with RunAll and its ahead argument", name, job.Round)
+			"reason to return. If it waits in each round, use RunAll", name, job.Round)
 	}
 	for _, inspect := range p.afterHooks {
 		if readErr := inspect(job); readErr != nil {

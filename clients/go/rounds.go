@@ -58,7 +58,7 @@ type roundEncoder interface {
 		send func(payload, headers []byte) error) error
 }
 
-// encodeRound accepts the payloads that the compiler would let Enqueue accept.
+// encodeRound accepts any value that is assignable to T.
 func (d Definition[T]) encodeRound(payload any) (json.RawMessage, error) {
 	var typed T
 	target, given := reflect.ValueOf(&typed).Elem(), reflect.ValueOf(payload)

@@ -198,6 +198,7 @@ func (s serverStore) continueAsNew(ctx context.Context, payload any, delay strin
 	if err != nil {
 		return err
 	}
+	j.warnIfWaitSkipped(j.logger)
 	var suspended error // hidden from middleware, as in runChildren
 	err = definition.sendRound(ctx, &j.Job, value, func(value, headers []byte) error {
 		resp, err := s.execute(j.tx.Load(),

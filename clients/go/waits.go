@@ -120,8 +120,8 @@ func (j *Job) onReached(wait string) {
 	}
 }
 
-// warnIfWaitSkipped must be called once the handler has succeeded. A skipped wait cannot be an
-// error, because a deploy may have removed it on purpose.
+// warnIfWaitSkipped must be called once the handler has succeeded or continues as new. A skipped
+// wait cannot be an error, because a deploy may have removed it on purpose.
 func (j *Job) warnIfWaitSkipped(log Logger) {
 	if wait := j.unreachedWait.Load(); wait != nil {
 		j.unreachedWait.Store(nil)

@@ -95,8 +95,8 @@ describe_failures(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 	if (has_dead_child)
 		reason_add(list, "dead_children",
 				   is_dead
-					   ? "Retry its dead children first, or this job will get their errors again."
-					   : "Unless its dead children are retried first, this job will resume and"
+					   ? "Retry the dead children first, or this job will get their errors again."
+					   : "Unless the dead children are retried first, this job will resume and"
 						 " get their errors.");
 }
 

@@ -3,6 +3,7 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
+const { AsyncLocalStorage } = require('async_hooks');
 const fs = require('fs');
 const os = require('os');
 const path = require('path');
@@ -358,4 +359,17 @@ test('a subprocess inherits loader flags but not debugger flags', async (t) => {
 	const options = ['--inspect-port', '0', '--require', 'os', '--inspect=0', '--no-warnings'];
 	const { stdout } = await execFile(process.execPath, [...options, file], { timeout: 60000 });
 	assert.equal(stdout, '--require os --no-warnings\n');
+});
+
+test("enqueue middleware runs in the job's context when its process continues as new", async (t) => {
+	const tenant = new AsyncLocalStorage();
+	const save = ([next], send) => ((next.headers.tenant = tenant.getStore()), send());
+	const restore = (me, next) => tenant.run(me.headers.tenant, next);
+	const options = { queue: await queue(t), aroundEnqueue: [save], aroundJob: [restore] };
+	const job = defineJob('sync', options);
+	const code = 'jobq.serveHandler((p, me) => me.round < 2 ? me.continueAsNew(p) : me.headers)';
+	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, inSubprocess(program(t, code)));
+	const id = await tenant.run('acme', () => job.enqueue(db, 1));
+	await runAll(url, [job]);
+	assert.deepEqual(await column('result', id), { tenant: 'acme' });
 });

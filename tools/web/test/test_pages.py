@@ -1436,7 +1436,7 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     assert re.search(r"\d\+? jobs\s+\d+ min ago", row.text), row.text
     page.fill("Search", "document-7912\n")
     page.click("document-7912")
-    page.wait_for_text("Unless its dead children are retried first")
+    page.wait_for_text("Unless the dead children are retried first")
     page.get("row", "budget_approved")
     page.set_viewport(390, "light")
     assert not page.overlap(".axis text")

@@ -36,7 +36,7 @@ function dropResult(run: JobRun, refusal: Refusal, isTooLarge: boolean, log: Wor
 }
 
 // This cannot be an error, because a deploy may have removed the wait on purpose.
-function warnIfWaitSkipped(run: JobRun, log: WorkerLog): void {
+export function warnIfWaitSkipped(run: JobRun, log: WorkerLog): void {
 	if (run.unreachedWait === null) return;
 	const message =
 		`returned without reaching the wait that woke it (${run.unreachedWait}), so this replay ` +

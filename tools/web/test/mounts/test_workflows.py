@@ -13,9 +13,9 @@ from pictures import maybe_take_pictures
 ADAPTERS = {"node": "node/jobq-client/adapter", "python": "python/adapter", "go": "go/adapter"}
 UNTIL_FIXED = "SELECT 1 / count(*) FROM fixed"
 STEP = ["in_step", ["charge", "sql", UNTIL_FIXED]]
-CHILDREN = ["run_many", ["charge", "parts", [[{"return": 1}], [{"sql": UNTIL_FIXED}]]]]
+CHILDREN = ["run_many", ["charge", "parts", [[{"return": 1}], [{"sql": UNTIL_FIXED}]], {}]]
 REPLAYED = "A retry will replay a saved failure."
-CHILD_FIRST = "Retry its dead children first"
+CHILD_FIRST = "Retry the dead children first"
 
 
 def workflow(call, caught):

@@ -3,6 +3,7 @@
 // The worker keeps the connections and leases. A handler can therefore block its event loop or
 // crash without affecting other jobs, and can be killed if it ignores an abort.
 
+import { AsyncResource } from 'async_hooks';
 import { fork } from 'child_process';
 import { accessSync } from 'fs';
 import type { Socket } from 'net';
@@ -95,6 +96,7 @@ class HandlerProcess {
 	#onStarted: (() => void) | null = null;
 	#error: unknown = null; // why the process failed
 	#job: Job | null = null;
+	#context: AsyncResource | null = null; // the job's, for its enqueue middleware
 	#pendingRun: Resolvers<unknown> | null = null; // settles the promise returned by run()
 
 	constructor(file: string, previousWasKilled: boolean) {
@@ -162,6 +164,7 @@ class HandlerProcess {
 		try {
 			this.#keepEventLoopAlive(true);
 			this.#job = job;
+			this.#context = new AsyncResource('jobq');
 			return await new Promise((resolve, reject) => {
 				this.#pendingRun = { resolve, reject };
 				// Without a parse function, payload and job.payload are the same object, so it is
@@ -178,7 +181,7 @@ class HandlerProcess {
 		} finally {
 			signal.removeEventListener('abort', abort);
 			clearTimeout(timer);
-			this.#job = this.#pendingRun = null;
+			this.#job = this.#context = this.#pendingRun = null;
 			this.#keepEventLoopAlive(false);
 		}
 	}
@@ -294,7 +297,7 @@ class HandlerProcess {
 				if (call === 'wouldRetry') args[0] = deserializeError(args[0] as SerializedError);
 				const target: object = call === 'setAwaitedSteps' ? lifecycle : store;
 				const methods = target as Record<typeof call, (...values: unknown[]) => unknown>;
-				const value = await methods[call](...args);
+				const value = await this.#context!.runInAsyncScope(() => methods[call](...args));
 				this.#send({ callId, value, attemptsUsed: lifecycle.attemptsUsed });
 			} catch (error) {
 				this.#send({ callId, error: serializeError(error) });

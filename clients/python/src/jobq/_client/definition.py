@@ -522,7 +522,7 @@ class Definition(BaseDefinition[P]):
         if writer.round > MAX_ROUNDS:
             raise RuntimeError(
                 f'job "{self.name}" is still continuing as new after {MAX_ROUNDS} rounds: give it a'
-                " reason to return, or test it with run_all() and its ahead option"
+                " reason to return. If it waits in each round, use run_all() with ahead"
             )
         run = JobRun(0, "0", self.name, self.queue, as_stored(json.loads(writer.payload)))
         run.definition, run.round = self, writer.round

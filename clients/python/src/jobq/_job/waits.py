@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import inspect
 import json
+import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
@@ -116,6 +117,18 @@ async def for_signal(
     return received["payload"] if any_of is None else received
 
 
+def warn_about_skipped_wait(run: JobRun) -> None:
+    """This cannot be an error, because a deploy may have removed the wait on purpose."""
+    if run.state == "active":
+        run.log_after_outcome(
+            logging.WARNING,
+            "returned without reaching the wait that woke it (%s), so this replay took another"
+            " path. Read the clock, random values and other changing data inside a step",
+            run.unreached_wait,
+        )
+        run.unreached_wait = None
+
+
 async def continue_as_new(run: JobRun, payload: Any, delay: str | None) -> None:
     async def find() -> None: ...
 
@@ -124,6 +137,8 @@ async def continue_as_new(run: JobRun, payload: Any, delay: str | None) -> None:
             with run.definition.serialize_round(run, payload, in_middleware=False) as (text, _):
                 run.writer.payload, run.writer.round = text, run.round + 1
             _raise_if_suspended(run, "suspended")
+        if run.unreached_wait is not None:
+            warn_about_skipped_wait(run)
         with run.definition.serialize_round(run, payload) as (text, headers):
             ((_, status, _),) = await run.request(Action.CONTINUE_AS_NEW, text, delay, headers)
         _raise_if_suspended(run, status)

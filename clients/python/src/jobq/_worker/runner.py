@@ -31,6 +31,7 @@ from .._job.outcomes import (
     Release,
 )
 from .._job.run import JobRun
+from .._job.waits import warn_about_skipped_wait
 from ..errors import Discard, RetryIn, Snooze, raise_if_outcome, sqlstate, unwrap_exception_group
 from . import django_orm
 from .job_result import encode_result
@@ -115,21 +116,9 @@ def _call_handler(run: JobRun, loop: asyncio.AbstractEventLoop) -> Any:
     return value
 
 
-def _warn_about_skipped_wait(run: JobRun) -> None:
-    """This cannot be an error, because a deploy may have removed the wait on purpose."""
-    if run.state == "active":
-        run.log_after_outcome(
-            logging.WARNING,
-            "returned without reaching the wait that woke it (%s), so this replay took another"
-            " path. Read the clock, random values and other changing data inside a step",
-            run.unreached_wait,
-        )
-        run.unreached_wait = None
-
-
 def _completion(run: JobRun, value: object) -> Complete:
     if run.unreached_wait is not None:
-        _warn_about_skipped_wait(run)
+        warn_about_skipped_wait(run)
     completion = COMPLETED if value is None else Complete(encode_result(run, value))
     run.settle(None)
     return completion
@@ -231,7 +220,7 @@ def _encode_tx_result(run: JobRun, value: object) -> str | None:
             " async"
         )
     if run.unreached_wait is not None:
-        _warn_about_skipped_wait(run)
+        warn_about_skipped_wait(run)
     return encode_result(run, value)
 
 
