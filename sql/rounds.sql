@@ -126,4 +126,18 @@ RESET ROLE;
 CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :id));
 SELECT result FROM jobq.job(:id);
 
+-- A job that starts over forgets its finished children. It doesn't unblock their groups.
+SELECT jobq.create_queue('parents'), jobq.create_queue('ledger', on_dead => 'block');
+SELECT jobq.enqueue('parents') AS parent \gset
+SELECT count(jobq.spawn(job_id, token, 's',
+		'[{"queue": "ledger"}, {"queue": "ledger", "group_key": "g"}]')),
+	count(jobq.fail(job_id, token, 'no', retry => false))
+FROM jobq.dequeue('parents');
+SELECT count(jobq.fail(job_id, token, 'no', retry => false)) FROM jobq.dequeue('ledger', 2);
+SELECT kind FROM jobq.explain_job(:parent) WHERE kind ~ 'child';
+SELECT jobq.redrive('parents', keep_steps => false);
+SELECT count(*) AS members FROM jobq.members(:parent);
+SELECT group_key, outdated FROM jobq.dead_letters WHERE queue = 'ledger' ORDER BY 1;
+SELECT state FROM jobq.groups WHERE queue = 'ledger';
+
 SELECT * FROM jobq.verify();

@@ -87,7 +87,7 @@ Arguments:
   Default: no limit.
 - keep_steps: Pass false to restart workflows from the beginning. This discards their steps, their
   waits and the signals those waits consumed. They forget their finished children, and the dead ones
-  become outdated.
+  become outdated unless they are in a group. Unfinished children keep running.
 
 Each job keeps its ID and failure history, gets a full set of attempts, and has its crash count
 reset. It no longer expires, even if it was enqueued with expires_in. The jobq_origin header records

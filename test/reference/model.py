@@ -1149,7 +1149,7 @@ class Model:
     def discard_children(self, job):
         """Forgets the children of a job that starts over, and outdates the dead ones (rule 20)."""
         for child in [self.jobs[i] for i in job.members if self.jobs[i].parent == job.id]:
-            if self.state(child) == "dead" and not child.outdated:
+            if self.state(child) == "dead" and not child.outdated and child.group is None:
                 self.outdate(child)
             if not self.leads_to_live_job(child.id):
                 job.members.remove(child.id)

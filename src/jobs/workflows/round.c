@@ -94,7 +94,10 @@ round_advance(StoreTable *table, TupleTableSlot *job, const NextRound *next)
 	CommandCounterIncrement();
 }
 
-/* Mark a job's dead children as outdated, skipping any that are locked. */
+/*
+ * Mark a job's dead children as outdated, skipping any that are locked. We also skip those in a
+ * group, because that could unblock it, which is for the group's own manager to decide.
+ */
 static void
 outdate_dead_children(int64 job_id)
 {
@@ -113,7 +116,8 @@ outdate_dead_children(int64 job_id)
 		if (!slot_bool(scan.slot, Anum_member_child) ||
 			!store_fetch_by_id(dead, INDEX_DEAD_LETTER_PKEY, snapshot,
 							   DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)), row) ||
-			slot_bool(row, Anum_dead_letter_outdated))
+			slot_bool(row, Anum_dead_letter_outdated) ||
+			!slot_attisnull(row, Anum_dead_letter_group_key))
 			continue;
 		tid = row->tts_tid;
 		if (store_lock(dead, &tid, snapshot, row, LockTupleExclusive, false) == TM_Ok)
