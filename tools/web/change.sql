@@ -14,7 +14,8 @@ SELECT jobq.resume_queue($1::jsonb ->> 'queue')::text AS result
 
 --- purge_queue manage
 SELECT jobq.purge_queue($1::jsonb ->> 'queue',
-	ARRAY(SELECT s FROM jsonb_array_elements_text($1::jsonb -> 'states') s)) AS result
+	ARRAY(SELECT s FROM jsonb_array_elements_text($1::jsonb -> 'states') s),
+	coalesce(($1::jsonb ->> 'max_jobs')::int, 2147483647)) AS result
 
 --- alter_queue manage
 SELECT jobq.alter_queue($1::jsonb ->> 'queue',
@@ -51,13 +52,18 @@ FROM (
 	) j
 
 --- unblock_group manage
--- Returns true if the group is also paused.
+-- Returns true if the group is also paused. The blocking job must not have died again since
+-- "as_of", when the screen was loaded. If that was the job's own screen, "job" says what it showed.
 SELECT EXISTS (SELECT FROM jobq.groups g
 		WHERE g.queue = $1::jsonb ->> 'queue' AND g.group_key = $1::jsonb ->> 'group_key'
 			AND g.blocked_reason LIKE '%paused') AS result,
 	jobq.unblock_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
 		coalesce($1::jsonb ->> 'head', 'retry'))
-WHERE jobq._require_unchanged($1::jsonb)
+WHERE CASE WHEN jobq._require_unchanged($1::jsonb) THEN jobq._require_unchanged($1::jsonb -> 'job')
+	AND jobq._require(NOT EXISTS (
+			SELECT FROM jobq.job(($1::jsonb -> 'seen' ->> 'blocking_job')::bigint) j
+			WHERE j.finished_at > ($1::jsonb ->> 'as_of')::timestamptz),
+		format('job %s has been retried in the meantime', $1::jsonb -> 'seen' ->> 'blocking_job')) END
 
 --- pause_group manage
 SELECT jobq.pause_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key')::text AS result
@@ -171,7 +177,24 @@ SELECT jobq.alter_job(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload'
 WHERE jobq._require_unchanged($1::jsonb)
 
 --- end_leases manage
-SELECT jobq.end_leases($1::jsonb ->> 'worker', $1::jsonb ->> 'queue') AS result
+-- The worker must hold the same jobs as at "as_of", when the screen was loaded, and "jobs" is their
+-- number, if it was shown. A busy worker with one hung job would never pass that check, so with
+-- "all", one job from that time is enough. Roll back if the worker claims more after the check.
+WITH held AS (
+	SELECT count(*) AS jobs,
+		count(*) FILTER (WHERE j.started_at > ($1::jsonb ->> 'as_of')::timestamptz) AS newer,
+		'the worker''s jobs have changed in the meantime' AS refusal
+	FROM jobq.jobs j
+	WHERE j.state = 'active' AND coalesce(j.worker, '') = $1::jsonb ->> 'worker'
+		AND j.queue = ANY (ARRAY(SELECT q.queue FROM jobq.queues q
+			WHERE $1::jsonb ->> 'queue' IN (q.queue, '*') AND q.privileges && '{manage}'))
+)
+SELECT requeued AS result
+FROM held h, jobq.end_leases(CASE WHEN jobq._require(CASE WHEN h.jobs = 0 THEN true
+			WHEN $1::jsonb -> 'all' = 'true' THEN h.newer < h.jobs
+			ELSE h.newer = 0 AND h.jobs = coalesce(($1::jsonb ->> 'jobs')::int, h.jobs) END, h.refusal)
+		THEN $1::jsonb ->> 'worker' END, $1::jsonb ->> 'queue') requeued
+WHERE jobq._require(requeued <= h.jobs OR $1::jsonb -> 'all' = 'true', h.refusal)
 
 --- run_schedule manage
 SELECT jobq.run_schedule($1::jsonb ->> 'name')::text AS result

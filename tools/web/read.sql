@@ -12,6 +12,8 @@
 -- To filter a view by anything but a plain $1::jsonb ->> 'key', put that value in a subquery, or it
 -- won't be pushed through the security barrier.
 --
+-- "as_of" is when a row was read. Some actions send it back, so that we can detect later changes.
+--
 -- Column names matter, because page/secrets.js uses them to decide what to mask.
 
 --- me none
@@ -87,7 +89,7 @@ SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_
 			'error ' || hashtext(p.fix_arguments ->> 'error_kind')::oid)) END::text AS fix_arguments,
 	CASE WHEN s.shown THEN left(nullif(p.error, 'max_attempts'), 600) END AS error,
 	concat_ws(' ', p.description, p.harm) AS message, p.more_jobs, p.more_waiting, p.began_earlier,
-	p.last_at, p.paused_by, p.pause_reason, p.summary,
+	p.last_at, p.paused_by, p.pause_reason, p.summary, (SELECT jobq.clock()) AS as_of,
 	CASE WHEN p.kind <> 'dead_jobs' THEN NULL
 		WHEN s.shown THEN jobq._error_kind(p.error)
 		ELSE 'error ' || hashtext(jobq._error_kind(p.error))::oid END AS error_kind,
@@ -104,7 +106,9 @@ ORDER BY p.ordinality
 --- list_jobs read
 -- With "bulk", return larger pages and flag the retryable jobs. If payloads are hidden, a payload
 -- filter matches nothing, because ignoring the filter would make a bulk action apply to every job.
-SELECT j.job_id::text AS id, j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
+-- "in_line" selects the jobs that jobq.groups counts. Finished jobs come last, so it stops at them.
+SELECT CASE WHEN l.listed THEN j.job_id::text END AS id,
+	j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
 	j.worker, j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(split_part(ltrim(j.last_error, E' \r\n'), E'\n', 1), 600) END AS error,
@@ -125,8 +129,12 @@ FROM jobq._list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->>
 				'0') END,
 	CASE WHEN $1::jsonb ? 'bulk' THEN 500 ELSE 50 END, $1::jsonb -> 'has_fields',
 	$1::jsonb ->> 'problem', string_to_array($1::jsonb ->> 'except_errors', ','),
-	$1::jsonb ? 'unnamed', $1::jsonb ->> 'name_or_key') j
-WHERE current_setting('jobq_web.payloads') = 'shown' OR NOT $1::jsonb ?| '{has,has_text,has_fields}'
+	$1::jsonb ? 'unnamed', $1::jsonb ->> 'name_or_key') j,
+	LATERAL (SELECT NOT $1::jsonb ? 'in_line' OR j.group_seq IS NOT NULL AND j.finished_at IS NULL)
+		l (listed)
+WHERE (l.listed OR j.next IS NOT NULL AND j.finished_at IS NULL)
+	AND (current_setting('jobq_web.payloads') = 'shown'
+		OR NOT $1::jsonb ?| '{has,has_text,has_fields}')
 
 --- members any
 -- Like list_jobs, but for a job's children or batch members. Each call examines up to 10,000. For a
@@ -200,7 +208,7 @@ SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
 		WHERE g.queue = (SELECT r.fix_arguments ->> 'queue')
 			AND g.group_key = (SELECT r.fix_arguments ->> 'group_key')) END AS blocking_job,
 	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'queue' AS queue,
-	CASE WHEN r.fix_function IS NULL THEN r.fix END AS command
+	CASE WHEN r.fix_function IS NULL THEN r.fix END AS command, (SELECT jobq.clock()) AS as_of
 FROM jobq.explain_job(($1::jsonb ->> 'job_id')::bigint) r
 WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 
@@ -212,7 +220,8 @@ SELECT r.kind, r.fix_function, r.fix_arguments::text,
 			AND g.group_key = (SELECT r.fix_arguments ->> 'group_key')) END AS blocking_job,
 	CASE WHEN r.kind = 'group_blocked' AND current_setting('jobq_web.payloads') <> 'shown'
 		THEN 'A group is blocked by a dead job.' ELSE r.message END AS message,
-	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'group_key' AS key
+	starts_with(r.fix, '--') AS needs_decision, r.fix_arguments ->> 'group_key' AS key,
+	(SELECT jobq.clock()) AS as_of
 FROM jobq.explain_queue($1::jsonb ->> 'queue') r
 WHERE r.kind NOT IN ('counts', 'last_dequeue')
 
@@ -408,7 +417,8 @@ ORDER BY r.scheduled_at DESC
 
 --- workers read
 SELECT w.worker, w.queue, w.state, w.jobs, w.slots, w.total_slots, w.oldest_started_at,
-	w.last_heartbeat_at, w.library, w.version, w.started_at, count(*) OVER () > 2000 AS more
+	w.last_heartbeat_at, w.library, w.version, w.started_at, count(*) OVER () > 2000 AS more,
+	(SELECT jobq.clock()) AS as_of
 FROM jobq.workers w
 WHERE w.queue = coalesce($1::jsonb ->> 'queue', w.queue)
 ORDER BY w.state <> 'silent', w.worker, w.queue
@@ -532,7 +542,7 @@ SELECT (SELECT json_object_agg(p.queue, p.next) FROM page p WHERE p.next IS NOT 
 -- A group is "retrying" while its first job waits out the backoff after a failure.
 SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked, g.paused,
 	g.head_job_id::text AS head_job_id, g.wait_began_at, g.weight, g.rate_limit, g.rate_interval,
-	g.concurrency, g.active, r.retrying, g.next
+	g.concurrency, g.active, r.retrying, g.next, (SELECT jobq.clock()) AS as_of
 FROM (
 		SELECT q.queue
 		FROM (SELECT queue, privileges FROM jobq.queues WHERE queue = $1::jsonb ->> 'queue'

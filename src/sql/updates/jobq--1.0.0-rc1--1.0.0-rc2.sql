@@ -183,7 +183,8 @@ BEGIN
 	ELSIF request ? 'job_id' THEN
 		subject := 'job ' || (request ->> 'job_id')::bigint;
 		SELECT jsonb_build_object('state', j.state, 'outdated', j.outdated, 'priority', j.priority,
-			'start_time', j.run_at, 'payload_hash', CASE current_setting('jobq_web.payloads', true)
+			'start_time', j.run_at, 'finished_at', j.finished_at,
+			'payload_hash', CASE current_setting('jobq_web.payloads', true)
 				WHEN 'shown' THEN hashtext(j.payload::text) END)
 		INTO actual
 		FROM jobq.job((request ->> 'job_id')::bigint) j;
@@ -211,6 +212,7 @@ BEGIN
 
 	SELECT CASE WHEN s.key = 'state' THEN 'is now ' || a.value
 		WHEN s.key = 'payload_hash' THEN 'now has a different payload'
+		WHEN s.key = 'finished_at' THEN 'has been retried in the meantime'
 		WHEN s.key = 'blocking_job' THEN
 			coalesce('is now blocked by job ' || a.value, 'is no longer blocked')
 		WHEN a.value = 'true' THEN 'is now ' || s.key

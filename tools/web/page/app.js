@@ -20,7 +20,7 @@ import events from './events.js';
 import failures from './failures.js';
 import { browserZone, formatCapped, formatTime, setServerTime, setZone, sum } from './format.js';
 import groups from './groups.js';
-import job from './job.js';
+import job, { jobNotFound } from './job.js';
 import members from './members.js';
 import overview, { noQueues } from './overview.js';
 import { code, emptyState, pageHeader } from './components.js';
@@ -239,6 +239,8 @@ async function refresh() {
 		const missing = !session.version;
 		// SQLSTATE class 22 means that the server rejected a value, which came from the address.
 		const invalid = error.code?.startsWith('22') && screenData?.address !== address;
+		if (invalid && [job, members].includes(screen))
+			return renderScreen(jobNotFound(null, params[0]));
 		if (([403, 404].includes(error.status) || invalid) && !missing) {
 			const forbidden = error.status === 403;
 			const verdict = invalid ? 'Invalid address or filter' : 'Not found';

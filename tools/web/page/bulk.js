@@ -2,8 +2,9 @@
 //
 // The page first collects the IDs, then asks for confirmation with the exact count, and then sends
 // them in batches. Jobs that arrive later are therefore left alone, and a retried job that fails
-// again is not retried twice. The dialog can stay open for long, so after the confirmation we drop
-// the jobs that no longer match. The server rechecks each job's state when its batch arrives.
+// again is not retried twice. The server rechecks each job's state when its batch arrives, but no
+// other filter. If there are any, we search again after the confirmation, and drop the jobs that
+// stopped matching while the dialog was open.
 
 import {
 	actionButton,
@@ -209,7 +210,9 @@ async function perform(operation, selection) {
 		if (!found || !(await confirmOperation(operation, selection, found))) return false;
 		byId('no').textContent = 'Stop';
 		byId('no').focus();
-		const current = await collectJobs(operation, selection, isOpen);
+		const current = selection.stateOnly
+			? found
+			: await collectJobs(operation, selection, isOpen);
 		if (!current) return false;
 		const confirmed = new Set(found.ids);
 		const ids = current.ids.filter((id) => confirmed.has(id));
@@ -228,6 +231,7 @@ async function perform(operation, selection) {
 //
 // - queues: the names of the queues it covers
 // - state: the state that the jobs must still be in, or "unfinished" (default: "all")
+// - stateOnly: true if a job's queue and state are all that it must match
 // - description: a human-readable summary of the filters
 // - warning: an optional sentence for the confirmation dialog
 // - pages: a function that returns an async iterator over arrays of jobs. Each job has an id, a

@@ -26,16 +26,21 @@ export const countUnfinishedChildren = (children) => countInStates(children, UNF
 // Returns true if the job may have more children than were read.
 export const hasMoreChildren = (children) => sum(children, (c) => c.jobs) >= MAX_CHILDREN;
 
-// Returns a button per queue to retry the dead children, if there are several that still matter.
+// Maps each queue to the IDs of its dead children, if there are several that still matter.
 // explain_job() reports only the first few, each with a button of its own.
-function retryButtons(children, reasons) {
-	const dead = countInStates(children, ['dead']);
-	if (dead < 2 || !reasons.some((r) => ['dependency', 'dead_child'].includes(r.kind)))
-		return null;
+export function childrenToRetry(children, reasons) {
 	const queues = new Map();
+	const matter = reasons.some((r) => ['dependency', 'dead_child'].includes(r.kind));
+	if (!matter || countInStates(children, ['dead']) < 2) return queues;
 	for (const c of children.filter((one) => one.state === 'dead' && one.queue))
 		for (const { id } of c.dead.filter((child) => !child.outdated))
 			queues.set(c.queue, [...(queues.get(c.queue) ?? []), id]);
+	return queues;
+}
+
+function retryButtons(children, reasons) {
+	const dead = countInStates(children, ['dead']);
+	const queues = childrenToRetry(children, reasons);
 	const label = (queue, n) =>
 		queues.size > 1
 			? `Retry ${pluralize(n, 'dead job')} in ${queue}`
@@ -43,13 +48,14 @@ function retryButtons(children, reasons) {
 				? `Retry ${n} of ${formatCapped(dead, hasMoreChildren(children))} dead jobs`
 				: `Retry ${pluralize(n, 'dead job')}`;
 	return buttonGroup(
-		[...queues].map(([queue, job_ids]) =>
+		[...queues].map(([queue, job_ids], i) =>
 			actionButton(label(queue, job_ids.length), {
 				call: 'redrive',
 				queue,
 				values: { queue, job_ids },
 				done: retriedMessage,
 				icon: 'retry',
+				style: i === 0 ? 'primary' : '',
 			}),
 		),
 	);

@@ -73,17 +73,20 @@ export const groupResumedMessage = (key) => (isBlocked) =>
 		? `Group ${key} is no longer paused, but its dead job still blocks it.`
 		: `Resumed group ${key}.`;
 
-const unblockValues = ({ queue, key, blocking_job }, head) => ({
+const unblockValues = ({ queue, key, blocking_job, as_of, job }, head) => ({
 	queue,
 	group_key: key,
 	head,
 	seen: { blocking_job },
+	as_of,
+	job,
 });
 
 const unblockedMessage = (text) => (isStillPaused) =>
 	isStillPaused ? `${text} The group is still paused.` : text;
 
-// Returns a button that skips a group's dead job. `group` has a queue, a key and a blocking_job.
+// Returns a button that skips a group's dead job. `group` has a queue, a key, and a blocking_job
+// and as_of from the server. On the dead job's own screen, `job` holds its job_id and `seen`.
 export function skipButton(group, style) {
 	const { queue, key, blocking_job } = group;
 	return actionButton('Skip job', {
@@ -170,15 +173,20 @@ export function fixButton(p, style) {
 			return retry(
 				'Retry 1 job',
 				unblockedMessage(`Job requeued. The rest of group ${key} will run after it.`),
-				{ values: unblockValues({ queue, key, blocking_job: p.blocking_job ?? job_id }) },
+				{ values: unblockValues({ ...p, blocking_job: p.blocking_job ?? job_id }) },
 			);
 		case 'end_leases': {
 			// If needs_decision is set, end_leases() may requeue more jobs than the problem
 			// reports, so don't show a count.
-			const held = p.jobs && !p.needs_decision ? pluralize(p.jobs, 'job') : 'all jobs';
+			const all = p.needs_decision;
+			const jobs = all ? null : p.jobs;
+			const held = jobs ? pluralize(jobs, 'job') : 'all jobs';
+			const target = JSON.parse(values);
 			return makeButton(`Requeue ${held}`, retriedMessage, {
-				prompt: `Requeue ${held} held by ${key ?? 'unnamed workers'}?`,
+				values: { ...target, as_of: p.as_of, jobs, all },
+				prompt: `Requeue ${held} held by ${target.worker || 'unnamed workers'}?`,
 				about:
+					(all ? 'This includes healthy jobs, even those claimed just now. ' : '') +
 					'Other workers can then claim these jobs. If this worker is still running, ' +
 					'its work on them will be lost.',
 			});

@@ -1,7 +1,7 @@
 // The Groups screen: groups that are held up, the busiest groups, and a filterable list.
 
 import { actionButton } from './actions.js';
-import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
+import { groupJobs, parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
 import { fetchCached, fetchRows } from './api.js';
 import { h } from './dom.js';
 import { fixButton, groupResumedMessage, runNowOptions, skipButton } from './fixes.js';
@@ -131,10 +131,7 @@ export function busiestGroupsPanel(q, { groups, groupsAge }, about) {
 						head: 'Group',
 						main: true,
 						cell: (g) =>
-							nameLabel(
-								g.group_key,
-								queueUrl(q.queue, 'ready', { group_key: g.group_key }),
-							),
+							nameLabel(g.group_key, queueUrl(q.queue, ...groupJobs(g.group_key))),
 					},
 					{
 						head: 'Active / limit',
@@ -172,7 +169,7 @@ function groupStatus(g) {
 function groupButtons(g) {
 	const { queue, group_key, paused, weight, concurrency, rate_limit, rate_interval } = g;
 	const action = { values: { queue, group_key, seen: { paused } }, queue, style: 'plain' };
-	const blocked = { queue, key: group_key, blocking_job: g.head_job_id };
+	const blocked = { queue, key: group_key, blocking_job: g.head_job_id, as_of: g.as_of };
 	return [
 		g.blocked && [
 			fixButton({ ...blocked, fix_function: 'unblock_group' }, 'plain'),
@@ -259,8 +256,7 @@ function groupTable(groups, at) {
 			{
 				head: 'Group',
 				main: true,
-				cell: (g) =>
-					nameLabel(g.group_key, queueUrl(g.queue, 'ready', { group_key: g.group_key })),
+				cell: (g) => nameLabel(g.group_key, queueUrl(g.queue, ...groupJobs(g.group_key))),
 			},
 			{
 				head: 'Queue',

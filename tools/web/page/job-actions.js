@@ -5,7 +5,7 @@ import { session } from './api.js';
 import { countUnfinishedChildren, hasMoreChildren } from './children.js';
 import { buttonGroup } from './components.js';
 import { cancelOptions, CONFIRMATION_TEXT, enqueuedMessage, runNowOptions } from './fixes.js';
-import { formatNumber, formatTimestamp } from './format.js';
+import { formatNumber, formatTimestamp, pluralize } from './format.js';
 import { STARTABLE, WAITING } from './jobs.js';
 
 const openNewJob = (id) => {
@@ -23,12 +23,33 @@ const payloadInput = (job) => ({
 	rows: Math.min(20, Math.max(4, job.payload?.split('\n').length ?? 0)),
 });
 
-// Returns the options for retrying a dead job. `seen` lists anything else that must not change.
-function retryOptions({ id, queue, state, outdated }, seen) {
+// What must not have changed for an action on a dead or finished job. The state isn't enough,
+// because a retried job can die again.
+export const seenFinished = ({ state, finished_at, payload_hash }) => ({
+	state,
+	finished_at,
+	payload_hash,
+});
+
+// Warns that a new run would overlap with the previous run's children.
+function unfinishedChildrenWarning(children) {
+	const live = countUnfinishedChildren(children);
+	const jobs = pluralize(live, 'unfinished child job', hasMoreChildren(children));
+	const them = live === 1 ? 'it' : 'them';
+	return (
+		live > 0 &&
+		` The previous run has ${jobs}, which will keep running. To avoid doing the work twice, ` +
+			`wait for ${them} or cancel ${them} first.`
+	);
+}
+
+// Returns the options for retrying a dead job.
+function retryOptions(job) {
+	const { id, queue, outdated } = job;
 	return {
 		call: 'retry_job',
 		queue,
-		values: { queue, job_id: id, seen: { state, outdated, ...seen } },
+		values: { queue, job_id: id, seen: { ...seenFinished(job), outdated } },
 		prompt: outdated ? `Job ${id} is outdated. Retry it anyway?` : null,
 		about: 'It was cancelled, is past its expiration time, or was superseded by a newer job.',
 		done: 'Job requeued.',
@@ -36,29 +57,34 @@ function retryOptions({ id, queue, state, outdated }, seen) {
 }
 
 // Like retryOptions(), but discards the job's saved steps.
-function startOverOptions(job, seen) {
+function startOverOptions(job, children) {
 	const { id, outdated } = job;
-	const retry = retryOptions(job, seen);
+	const retry = retryOptions(job);
 	return {
 		...retry,
 		values: { ...retry.values, keep_steps: false },
 		style: 'danger',
 		prompt: outdated ? `Job ${id} is outdated. Run it again anyway?` : `Run job ${id} again?`,
-		about:
+		about: [
 			'The job will start over and repeat every step, including completed steps and ' +
-			'child calls. Its saved results and the signals it has consumed are discarded.',
+				'child calls. Its saved results and the signals it has consumed are discarded.',
+			unfinishedChildrenWarning(children),
+		],
 	};
 }
 
-function rerunButton(job) {
+function rerunButton(job, children) {
 	return actionButton('Run again', {
 		call: 'rerun',
 		queue: job.queue,
-		values: { job_id: job.id, seen: { state: job.state } },
+		values: { job_id: job.id, seen: seenFinished(job) },
 		icon: 'retry',
 		done: openNewJob,
 		prompt: `Run job ${job.id} again?`,
-		about: 'This enqueues a copy of the job, which starts from the beginning.',
+		about: [
+			'This enqueues a copy of the job, which starts from the beginning.',
+			unfinishedChildrenWarning(children),
+		],
 		inputs:
 			session.payloads && job.payload === null
 				? [{ ...payloadInput(job), hint: 'JSON (the original was not retained)' }]
@@ -95,9 +121,9 @@ function rescheduleButton({ id, queue, state, priority, run_at, group_key }, at)
 	});
 }
 
-function editPayloadButton(job) {
+function editPayloadButton(job, children) {
 	const isDead = job.state === 'dead';
-	const seen = { state: isDead ? 'dead' : WAITING, payload_hash: job.payload_hash };
+	const seen = isDead ? seenFinished(job) : { state: WAITING, payload_hash: job.payload_hash };
 	return actionButton('Edit payload', {
 		call: 'alter_job',
 		values: { job_id: job.id, seen },
@@ -114,9 +140,12 @@ function editPayloadButton(job) {
 		done: 'Payload saved.',
 		inputs: [payloadInput(job)],
 		alternatives: [
-			isDead && { ...retryOptions(job, seen), label: 'Save and retry' },
+			isDead && { ...retryOptions(job), label: 'Save and retry' },
 			isDead &&
-				job.has_steps && { ...startOverOptions(job, seen), label: 'Save and run again' },
+				job.has_steps && {
+					...startOverOptions(job, children),
+					label: 'Save and run again',
+				},
 		].filter(Boolean),
 	});
 }
@@ -134,11 +163,12 @@ function cancelButton({ id, queue }, children) {
 	});
 }
 
-function deleteButton({ id, queue, state }) {
+function deleteButton(job) {
+	const { id, queue } = job;
 	return actionButton('Delete', {
 		call: 'delete_job',
 		queue,
-		values: { job_id: id, seen: { state } },
+		values: { job_id: id, seen: seenFinished(job) },
 		style: 'danger',
 		icon: 'trash',
 		prompt: `Delete job ${id}?`,
@@ -160,12 +190,12 @@ export function jobButtons(job, { at, reasons, children }) {
 			actionButton('Retry', { ...retryOptions(job), style: 'primary', icon: 'retry' }),
 		isDead &&
 			job.has_steps &&
-			actionButton('Run again', { ...startOverOptions(job), icon: 'retry' }),
-		job.can_rerun && rerunButton(job),
+			actionButton('Run again', { ...startOverOptions(job, children), icon: 'retry' }),
+		job.can_rerun && rerunButton(job, children),
 		STARTABLE.includes(state) &&
 			actionButton('Run now', { ...runNowOptions(id, state), queue, icon: 'play' }),
 		isWaiting && rescheduleButton(job, at),
-		session.payloads && (isWaiting || isDead) && editPayloadButton(job),
+		session.payloads && (isWaiting || isDead) && editPayloadButton(job, children),
 		isWaiting || state === 'active' ? cancelButton(job, children) : deleteButton(job),
 	);
 }

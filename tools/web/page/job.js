@@ -3,7 +3,7 @@
 import { copyButton } from './actions.js';
 import { queueUrl } from './urls.js';
 import { fetchIfAllowed, fetchRows, session } from './api.js';
-import { childPanel } from './children.js';
+import { childPanel, childrenToRetry } from './children.js';
 import { h } from './dom.js';
 import { fixButton, fixCommand, parseJobIds, skipButton } from './fixes.js';
 import {
@@ -18,7 +18,7 @@ import {
 } from './format.js';
 import { loadLayout } from './graph-layout.js';
 import { graphPanel, hasGraph } from './graph.js';
-import { jobButtons } from './job-actions.js';
+import { jobButtons, seenFinished } from './job-actions.js';
 import {
 	badge,
 	breadcrumb,
@@ -81,7 +81,15 @@ const ellipsis = (row, column, limit) => ([...row.unmasked[column]].length === l
 
 // Renders the explain_job() output. The first row combines the job's state with the informational
 // messages, and each actionable message gets a row of its own.
-function explanationRows(job, { reasons }) {
+function explanationRows(job, { reasons, children }) {
+	const style = childrenToRetry(children, reasons).size > 0 ? '' : 'primary';
+	const target = (r) => ({
+		...r,
+		queue: r.queue ?? job.queue,
+		key: job.group_key,
+		job_id: job.id,
+		job: r.blocking_job === job.id ? { job_id: job.id, seen: seenFinished(job) } : undefined,
+	});
 	const targetsThisJob = (r) =>
 		['redrive', 'run_now'].includes(r.fix_function) &&
 		parseJobIds(r.fix_arguments).join() === job.id;
@@ -105,11 +113,8 @@ function explanationRows(job, { reasons }) {
 				renderMessage(r.message),
 				fixCommand(r),
 				buttonGroup(
-					fixButton(
-						{ ...r, queue: r.queue ?? job.queue, key: job.group_key, job_id: job.id },
-						i === 0 ? 'primary' : '',
-					),
-					r.fix_function === 'unblock_group' && skipButton({ ...r, key: job.group_key }),
+					fixButton(target(r), i === 0 ? style : ''),
+					r.fix_function === 'unblock_group' && skipButton(target(r)),
 				),
 			),
 		),
@@ -309,6 +314,19 @@ function logPanel(job, lines) {
 	);
 }
 
+export const jobNotFound = (at, id) => [
+	pageHeader(at, `Job ${id}`),
+	h(
+		'section',
+		{ class: 'panel' },
+		emptyState(
+			'search',
+			'Job not found.',
+			'It was deleted or is no longer retained, or you lack the read privilege.',
+		),
+	),
+];
+
 export default {
 	title: 'Job',
 	menu: 'overview',
@@ -333,20 +351,7 @@ export default {
 			graph,
 			log,
 		} = data;
-		if (!job) {
-			return [
-				pageHeader(at, `Job ${id}`),
-				h(
-					'section',
-					{ class: 'panel' },
-					emptyState(
-						'search',
-						'Job not found.',
-						'It was deleted or is no longer retained, or you lack the read privilege.',
-					),
-				),
-			];
-		}
+		if (!job) return jobNotFound(at, id);
 		return [
 			pageHeader(
 				at,

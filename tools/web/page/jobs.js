@@ -42,6 +42,8 @@ export const STARTABLE = ['delayed', 'pending'];
 const BLOCKED_STATES = ['pending', 'suspended'];
 // The "waits" statement stops counting a job's dependencies once it exceeds this limit.
 const COUNT_LIMIT = 100;
+// The most jobs to purge at once. The statement would be rolled back if it took five seconds.
+const MAX_PURGED = 250000;
 const selectedIds = new Set();
 
 // The [heading, cell renderer] for the time column on each state's tab.
@@ -59,13 +61,21 @@ const TIME_COLUMNS = {
 };
 
 // The filters in the URL that the list_jobs statement takes unchanged.
-const PLAIN_FILTERS = ['name', 'unnamed', 'group_key', 'error_kind', 'problem', 'except_errors'];
+const PLAIN_FILTERS = [
+	'name',
+	'unnamed',
+	'group_key',
+	'error_kind',
+	'problem',
+	'except_errors',
+	'in_line',
+];
 
 const PROBLEM_FILTERS = new Map([
 	['no_handler', 'for which a worker had no handler'],
 	['no_transaction', 'for which a worker could not begin a transaction'],
 	['retrying_jobs', 'that have failed and are being retried'],
-	['dead_jobs', 'that need attention and are not reported under a group or schedule'],
+	['dead_jobs', 'that the Overview reports as “failed permanently”'],
 ]);
 
 // Converts the filters in the URL to arguments for the list_jobs statement.
@@ -77,9 +87,10 @@ const buildFilter = (queue, state, { has, ...values }) => ({
 });
 
 // Describes the filters that only links can set, because the form has no fields for them.
-const describeLinkFilters = ({ unnamed, problem, except_errors }) =>
+const describeLinkFilters = ({ unnamed, problem, except_errors, in_line }) =>
 	[
 		unnamed && 'without a name',
+		in_line && 'that are running or waiting their turn in the group',
 		problem && (PROBLEM_FILTERS.get(problem) ?? `with the problem “${problem}”`),
 		except_errors && 'apart from those with the most common errors',
 	].filter(Boolean);
@@ -98,6 +109,7 @@ export function jobSelection(queue, state, values) {
 		queues: [queue],
 		state,
 		description: conditions.filter(Boolean).join(', '),
+		stateOnly: !hasFilters(values),
 		pages: () => matchingJobs([buildFilter(queue, state, values)]),
 	};
 }
@@ -191,12 +203,37 @@ function selectedButtons(queue, found) {
 	);
 }
 
+// Returns a button that deletes the queue's jobs in `state` with one statement. That is far faster
+// than "Delete all", which has to collect their IDs first.
+function purgeButton(q, state) {
+	if (![...WAITING, 'dead'].includes(state)) return null;
+	const max_jobs = q[state] > MAX_PURGED ? MAX_PURGED : null;
+	const which = max_jobs ? `${formatNumber(max_jobs)} of the jobs that are` : 'every job that is';
+	return actionButton('Purge', {
+		call: 'purge_queue',
+		values: { queue: q.queue, states: [state], max_jobs },
+		queue: q.queue,
+		style: 'danger',
+		icon: 'trash',
+		prompt: `Purge the ${state} jobs in ${q.queue}?`,
+		about:
+			`This deletes ${which} ${state} when you confirm, including any that arrived after ` +
+			`this page was drawn. The page counted ${formatNumber(q[state])}. ` +
+			CONFIRMATION_TEXT.delete,
+		cancelLabel: 'Keep them',
+		done: (n) =>
+			`Deleted ${pluralize(n, 'job')}.` +
+			(n === max_jobs ? ' Purge again for the rest.' : ''),
+	});
+}
+
 // Returns the bulk action buttons, which apply to matching jobs on all pages.
-const matchingButtons = (queue, state, values) =>
+const matchingButtons = (q, state, values) =>
 	h(
 		'div',
 		{ class: 'actions push', 'data-key': 'matching' },
-		bulkButtons(jobSelection(queue, state, values)),
+		bulkButtons(jobSelection(q.queue, state, values)),
+		!hasFilters(values) && purgeButton(q, state),
 	);
 
 function linkFilterNotice(queue, state, values) {
@@ -378,7 +415,7 @@ export function jobList(q, state, values, data) {
 		if (!found.some((job) => job.id === id)) selectedIds.delete(id);
 	}
 	// Preserve the filters when switching tabs, except for those that are specific to one state.
-	const kept = { ...values, start_after: '', error_kind: '', except_errors: '' };
+	const kept = { ...values, start_after: '', error_kind: '', except_errors: '', in_line: '' };
 	if (kept.problem === 'dead_jobs') kept.problem = '';
 	const filtered = hasFilters(values);
 	// The queue's counts ignore the filters, so they would not match the lists behind the tabs.
@@ -419,7 +456,7 @@ export function jobList(q, state, values, data) {
 				? selectedButtons(q.queue, found)
 				: data.jobs.length > 0 &&
 						(filtered || state !== 'all') &&
-						matchingButtons(q.queue, state, values),
+						matchingButtons(q, state, values),
 			session.payloads && syntaxHelp(),
 		),
 		linkFilterNotice(q.queue, state, values),

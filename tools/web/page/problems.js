@@ -166,6 +166,7 @@ export function problemDetail(p, workers = []) {
 		case 'backlog':
 		case 'no_handler':
 		case 'no_transaction': {
+			if (p.kind === 'group_retrying' && !p.key) return [renderMessage(p.message), lastError];
 			const hasJobLink = p.job_id && p.kind !== 'group_retrying'; // its message has one
 			const links = [hasJobLink && [' ', job, ' ·'], ' ', viewJobs];
 			return [renderMessage(p.message), lastError, links];

@@ -168,8 +168,11 @@ function scheduleTable(schedules, at) {
 				class: 'wide',
 				cell: (s) => [
 					nextRunCell(s, at),
-					s.state === 'active' &&
-						h('div', { class: 'faint second-line' }, nextRunTime(s)),
+					h(
+						'div',
+						{ class: 'faint second-line' },
+						s.state === 'active' ? nextRunTime(s) : s.timezone,
+					),
 				],
 			},
 			{

@@ -28,6 +28,9 @@ export const membersUrl = (id, state, start_after = '') =>
 // Returns the filter for jobs with this name, or for unnamed jobs if it is null.
 export const nameFilter = (name) => (name ? { name } : { unnamed: true });
 
+// Returns the [state, filters] of the job list that holds the jobs counted by jobq.groups.
+export const groupJobs = (group_key) => ['all', { group_key, in_line: true }];
+
 // Returns the [state, filters] of the job list that holds the jobs counted by a problems() row.
 export function problemJobs(p) {
 	const problem = p.kind;
@@ -45,7 +48,7 @@ export function problemJobs(p) {
 		case 'retrying_jobs':
 			return ['all', { problem }];
 		case 'group_retrying':
-			return ['ready', { group_key: p.key }];
+			return p.waiting ? ['ready', { group_key: p.key }] : groupJobs(p.key);
 		default:
 			return ['ready', {}];
 	}

@@ -1,7 +1,7 @@
 // The Workers screen: each worker's status, slot usage, failures and application version.
 
 import { queueUrl, screenUrl } from './urls.js';
-import { fetchCached, fetchRows } from './api.js';
+import { fetchCached, fetchRows, hasPrivilege } from './api.js';
 import { h } from './dom.js';
 import { fixButton } from './fixes.js';
 import {
@@ -170,7 +170,9 @@ const STATUS = {
 };
 
 function workerButtons(w) {
-	const jobs = w.rows.filter((row) => row.jobs > 0);
+	const held = w.rows.filter((row) => row.jobs > 0);
+	const managed = held.filter((row) => hasPrivilege(row.queue, 'manage'));
+	const jobs = managed.length > 0 ? managed : held;
 	if (w.library === 'executor') return null;
 	return [
 		jobs.length > 0 &&
@@ -178,12 +180,12 @@ function workerButtons(w) {
 				{
 					fix_function: 'end_leases',
 					queue: jobs[0].queue,
-					key: w.worker,
-					jobs: w.jobs,
-					fix_arguments: {
+					as_of: w.as_of,
+					jobs: sum(jobs, (row) => row.jobs),
+					fix_arguments: JSON.stringify({
 						worker: w.worker ?? '',
 						queue: jobs.length === 1 ? jobs[0].queue : '*',
-					},
+					}),
 				},
 				'plain',
 			),
@@ -246,7 +248,7 @@ function workerTable(workers, version, at) {
 						.slice(0, MAX_QUEUES)
 						.map((row, i) => [
 							i > 0 && ', ',
-							nameLabel(row.queue, queueUrl(row.queue, 'active'), 'link'),
+							nameLabel(row.queue, queueUrl(row.queue), 'link'),
 						]),
 					w.rows.length > MAX_QUEUES && faint(` and ${w.rows.length - MAX_QUEUES} more`),
 				],
@@ -259,7 +261,7 @@ function workerTable(workers, version, at) {
 			{
 				head: 'Slots in use',
 				hide: true,
-				class: 'wide',
+				class: 'roomy',
 				cell: (w) => w.total_slots && slotMeter(tone(w), w.jobs, w.total_slots),
 			},
 			completedColumn('optional'),
@@ -277,22 +279,23 @@ function workerTable(workers, version, at) {
 			{
 				head: 'Version',
 				class: 'apart wide',
-				cell: (w) =>
+				cell: (w) => [
 					orDash(
 						w.version && [
 							nameLabel(w.version, null, 'mono'),
 							w.version !== version && [' ', colored('warning', 'differs')],
 						],
 					),
+					w.library && h('div', { class: 'faint second-line' }, nameLabel(w.library)),
+				],
 			},
-			{ head: 'Library', class: 'optional quiet', cell: (w) => orDash(nameLabel(w.library)) },
 			{
 				head: 'Uptime',
 				class: 'num optional',
 				cell: (w) =>
 					orDash(w.started_at && w.state !== 'silent' && formatAge(age(w.started_at))),
 			},
-			actionColumn(workerButtons, 'stacked'),
+			actionColumn(workerButtons, 'stacked crowded'),
 		],
 		workers,
 		(w) => `worker ${w.worker}`,

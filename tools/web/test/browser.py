@@ -244,6 +244,13 @@ class Browser:
             return page.scrollWidth - page.clientWidth;
             """)
 
+    def clipped_tables(self):
+        """Returns the label of each table that has to be scrolled sideways, and by how much."""
+        return self.driver.execute_script("""
+            return [...document.querySelectorAll('.scroll:has(table)')]
+                .map(e => [e.ariaLabel, e.scrollWidth - e.clientWidth]).filter(([, n]) => n > 0);
+            """)
+
     def in_view(self, element):
         """Returns true if the whole element is visible without horizontal scrolling."""
         return self.driver.execute_script(

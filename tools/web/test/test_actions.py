@@ -1,5 +1,6 @@
 """Runs every action with a double click, and with its target changed behind the user's back."""
 
+import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -33,6 +34,8 @@ CANCEL = "SELECT jobq.cancel({job});"
 DELETE = "SELECT jobq.delete_jobs(ARRAY[{job}]);"
 REDRIVE = "SELECT jobq.redrive('{q}');"
 RUN_NOW = "SELECT jobq.run_now(ARRAY[{job}]);"
+DIES_AGAIN = REDRIVE + FAIL
+FINISH = "SELECT jobq.complete({job}, token) FROM jobq_internal.lease WHERE {job} = ANY (job_ids);"
 EDIT = "SELECT jobq.alter_job({job}, '3');"
 NEXT_JOB_BLOCKS = "SELECT jobq.unblock_group('{q}', 'g');" + COMPLETE + FAIL
 PAUSE_QUEUE = "SELECT jobq.pause_queue('{q}', 'mine');"
@@ -61,6 +64,8 @@ SELECT ARRAY(SELECT concat_ws(' ', state, payload, CASE WHEN outdated THEN 'outd
 
 JOB, QUEUE, GROUPS = "job/{job}", "queue/{q}", "groups/queue%3D{q}"
 NOTHING = "Nothing was changed."
+STALE = {EDIT: "different payload", DIES_AGAIN: "has been retried"}
+OTHER_JOBS = "jobs have changed"
 
 
 @dataclass
@@ -83,11 +88,11 @@ class Action:
 # fmt: off
 ACTIONS = [
     Action("retry_job", DEAD, JOB, ["Retry"], "Job requeued.", ["ready 1"],
-           {CANCEL: "is now outdated", REDRIVE: "is now ready"}),
+           {CANCEL: "is now outdated", REDRIVE: "is now ready", **STALE}),
     Action("retry_job", KEYED + STEP_AND_FAIL, JOB, ["Run again", "Run again"],
-           "Job requeued.", ["ready 1"], {DELETE: "no longer exists"}),
+           "Job requeued.", ["ready 1"], {DELETE: "no longer exists", **STALE}),
     Action("retry_job", KEYED + STEP_AND_FAIL, JOB, ["Edit payload", "Save and retry"],
-           "Job requeued.", ["ready 2", "step"], {EDIT: "different payload"}, {"Payload": "2"}),
+           "Job requeued.", ["ready 2", "step"], STALE, {"Payload": "2"}),
     Action("retry_job", KEYED + STEP_AND_FAIL, JOB,
            ["Edit payload", "Save and run again", "Save and run again"],
            "Job requeued.", ["ready 2"], {}, {"Payload": "2"}),
@@ -104,7 +109,7 @@ ACTIONS = [
     Action("cancel_job", READY, JOB, ["Cancel job", "Cancel job"],
            "Job cancelled.", ["cancelled 1"], {FAIL: "is now dead"}),
     Action("delete_job", DEAD, JOB, ["Delete", "Delete"], "Job deleted.", [],
-           {REDRIVE: "is now ready"}),
+           {REDRIVE: "is now ready", **STALE}),
     Action("run_job_now", RETRYING, GROUPS, ["Run now", "Run now"], "now ready to run", ["ready 1"],
            {RUN_NOW + FAIL: "is now dead"}),
     Action("rerun", READY + COMPLETE, JOB, ["Run again", "Run again"],
@@ -116,9 +121,10 @@ ACTIONS = [
            "Batch closed.", ["ready 1"], {"SELECT jobq.close_batch({job})": NOTHING}),
     Action("unblock_group", BLOCKED, GROUPS, ["Skip job", "Skip job"],
            "no longer blocked", ["dead 1", "ready 1", "ready 1"],
-           {NEXT_JOB_BLOCKS: "is now blocked by job"}),
-    Action("unblock_group", BLOCKED, JOB, ["Retry 1 job"], "Job requeued.", 3 * ["ready 1"],
            {NEXT_JOB_BLOCKS: "is now blocked by job",
+            "SELECT jobq.unblock_group('{q}', 'g');" + FAIL: "has been retried"}),
+    Action("unblock_group", BLOCKED, JOB, ["Retry 1 job"], "Job requeued.", 3 * ["ready 1"],
+           {NEXT_JOB_BLOCKS: "is now blocked by job", EDIT: "different payload",
             PAUSE_GROUP: ("still paused", 3 * ["ready 1"] + ["group paused"])}),
     Action("pause_group", READY, GROUPS, ["Pause"], "is paused", ["ready 1", "group paused"],
            {PAUSE_GROUP: "is now paused"}),
@@ -137,6 +143,8 @@ ACTIONS = [
            {"SELECT jobq.drop_queue('{q}')": "Check that the queue exists"}),
     Action("purge_queue", LOST, "overview", ["Delete records", "Delete records"],
            "Deleted 1 record.", [], {"SELECT jobq.purge_queue('{q}', '{{lost}}')": NOTHING}),
+    Action("purge_queue", DELAYED + READY, QUEUE + "/ready", ["Purge", "Purge"],
+           "Deleted 1 job.", ["delayed 1"], {KEYED: ("Deleted 2 jobs.", ["delayed 1"])}),
     Action("redrive", DEAD, QUEUE + "/dead", ["Retry 1 job"], "Requeued 1 job.", ["ready 1"],
            {CANCEL: NOTHING}, select_all=True),
     Action("run_now", DELAYED, QUEUE + "/delayed", ["Run 1 job now", "Run 1 job now"],
@@ -155,7 +163,7 @@ ACTIONS = [
            "Resumed schedule", ["schedule active"], {UNSCHEDULE: "does not exist"}),
     Action("end_leases", KEYED + START, "workers", ["Requeue 1 job", "Requeue 1 job"],
            "Requeued 1 job.", ["ready 1"],
-           {"SELECT jobq.complete({job}, token) FROM jobq_internal.lease": NOTHING}),
+           {FINISH: NOTHING, READY + START: OTHER_JOBS, FINISH + READY + START: OTHER_JOBS}),
     Action("drain_worker", WORKER, "workers", ["Drain", "Drain"], "no longer accepting",
            ["draining"], {DRAIN: ("no longer accepting", ["draining"])}),
     Action("undrain_worker", WORKER + DRAIN, "workers", ["Resume"], "accepting jobs again", [],
@@ -251,9 +259,7 @@ def run_action(web, page, action, queue, change):
         # A slow second click lands on whatever has replaced the button.
         until(lambda: script("return document.querySelector('#main').innerText") != drawn, "redraw")
         click_at(page, point)
-    # A bulk action sends nothing if none of its jobs still match.
-    skipped = change and action.buttons[0].endswith(" all")
-    assert script("return changes") == ([] if skipped else [f"api/{action.statement}"])
+    assert script("return changes") == [f"api/{action.statement}"]
     until(lambda: facts() == expected_facts, f"{facts()} did not become {expected_facts}")
 
     for name, text in action.fields.items() if refused else ():
@@ -294,6 +300,36 @@ def test_cancel_is_rolled_back_if_the_job_dies_while_it_waits_for_the_lock(web, 
         until(lambda: web.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), "cancel() did not wait")
     assert reply.result()[1]["detail"] == NOTHING
     assert web.sql(FACTS.format(q="mail")) == [(["dead 1", "ready 1", "group blocked"],)]
+
+
+def test_requeueing_all_jobs_requires_one_that_the_user_saw(web):
+    """A worker with a hung job may keep claiming other jobs."""
+    web.queue("mail")
+    run_sql(web, KEYED + START, q="mail")
+    [(as_of,)] = web.sql("SELECT jobq.clock()::text")
+    run_sql(web, READY + START, q="mail")
+    request = {"worker": "mail", "queue": "*", "as_of": as_of, "all": True}
+    session = web.sign_in("ops")
+    assert web.call("end_leases", request, session)[0] == 200
+    run_sql(web, START, q="mail")
+    assert OTHER_JOBS in web.call("end_leases", request, session)[1]["message"]
+
+
+def test_run_again_warns_about_unfinished_children(web, open_page):
+    web.queue("mail")
+    web.queue("parts")
+    run_sql(web, KEYED, q="mail")
+    [lease] = web.sql("SELECT job_id, token FROM jobq.dequeue('mail')")
+    children = json.dumps(4 * [{"queue": "parts"}])
+    web.sql("SELECT jobq.spawn(%s, %s, 'jobq.children:parts', %s)", *lease, children)
+    run_sql(web, 2 * FAIL, q="parts")
+    web.sql("SELECT jobq.fail(%s, %s, 'no', retry => false)", *lease)
+    page = open_page(screen=f"job/{lease[0]}")
+    assert "primary" in page.get("button", "Retry 2 dead jobs").get_attribute("class")
+    assert "primary" not in page.get("button", "Retry 1 job").get_attribute("class")
+    page.click("Run again")
+    page.get("dialog", "2 unfinished child jobs, which will keep running")
+    maybe_take_pictures(page, "run-again")
 
 
 def test_payload_dialog_warns_and_keeps_the_edit_until_it_is_saved(web, open_page):
@@ -350,3 +386,5 @@ def test_retrying_groups_and_exact_run_times_are_shown_and_errors_can_be_dismiss
     maybe_take_pictures(page, "schedule")
     page.click("Dismiss")
     page.wait_until_gone("alert", "may or may not")
+    web.sql("SELECT jobq.pause_schedule('leap')")
+    assert "Asia/Tokyo" in open_page(screen="schedules").get("row", "Paused").text

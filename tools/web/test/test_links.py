@@ -26,13 +26,14 @@ RETRY = "fail(job_id, token, 'busy', '0')"
 # Returns each link to a job list, with its text, the text of its row, and the row's heading.
 LIST_LINKS = """
 return [...document.querySelectorAll('#main a')]
-    .filter(a => /^#(queue\\/[^/]+\\/|members\\/)/.test(a.hash) && a.checkVisibility())
+    .filter(a => /^#(queue\\/[^/]+|members|failures)\\//.test(a.hash) && a.checkVisibility())
     .map(a => [a.hash.slice(1), a.innerText.trim(), a.closest('li, tr, .reason')?.innerText ?? '']);
 """
 LISTED = """
-const list = document.querySelector('[data-key=jobs]') ?? document.querySelector('#main .panel');
+const list = document.querySelector('[data-key=jobs], [data-key=Jobs]')
+    ?? document.querySelector('#main .panel');
 return [[...list.querySelectorAll('tbody tr')].map(row => Number(row.dataset.key)),
-    list.getBoundingClientRect().top < innerHeight - 150];
+    list.dataset.key === 'Jobs' || list.getBoundingClientRect().top < innerHeight - 150];
 """
 
 
@@ -76,6 +77,18 @@ def build_scene(web):
         web.sql("SELECT jobq.fail(job_id, token, 'busy', %s) FROM jobq.dequeue('sync')", backoff)
     add("sync", "a failing job", "sync", 2, group="shop")
 
+    add("sync", "healthy", "sync", 1, group="shop", delay="1 day")
+    add("sync", "keep failing", "sync", 1, "fail(job_id, token, 'busy', '9 hours')", group="alone")
+
+    web.queue("video", ", group_concurrency => 2")
+    add("video", "healthy", "encode", 1, COMPLETE, group="studio")
+    add("video", "healthy", "encode", 4, group="studio")
+    web.sql(
+        "SELECT jobq.fail(job_id, token, 'busy', '0') FROM jobq.dequeue('video', worker => 'a')"
+    )
+    for worker in "a", "b":
+        web.sql("SELECT jobq.dequeue('video', worker => %s, lease => '1 hour')", worker)
+
     batches = [web.sql("SELECT jobq.open_batch('idle')")[0][0] for _ in range(2)]
     for batch in batches:
         for queue in "photos", "thumbs":
@@ -83,8 +96,10 @@ def build_scene(web):
             add(queue, "healthy", "resize", 1, COMPLETE, batch)
             add(queue, "healthy", "resize", 1, batch=batch, delay="1 day")
         web.sql("SELECT jobq.close_batch(%s)", batch)
-    web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
-    web.sql("UPDATE jobq_internal.failure SET at = at - interval '1 hour'")
+    age = "UPDATE jobq_internal.job SET created = created - interval '1 hour'"
+    web.sql(f"{age} WHERE name IS DISTINCT FROM 'encode'")
+    web.sql("UPDATE jobq_internal.failure SET at = at - interval '1 hour' WHERE worker IS NULL")
+    web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'idle'), jobq.run_schedule('nightly')")
     return batches
 
 
@@ -99,6 +114,17 @@ def expected_jobs(web, screen, text, row):
     place = screen.partition("/")[2]
     if text == "View jobs":
         return jobs("strpos(%s, payload #>> '{}') > 0", row)
+    if screen == "groups":
+        in_line = jobs("group_key = %s AND state <> 'dead' AND group_seq IS NOT NULL", text)
+        [(count,)] = web.sql("SELECT jobs FROM jobq.groups WHERE group_key = %s", text)
+        assert len(in_line) == count
+        return in_line
+    failed = "job_id IN (SELECT job_id FROM jobq.failures WHERE {})"
+    if screen == "workers":
+        held = "state = 'active' AND worker = %s"
+        return jobs(failed.format("worker = %s") if text.isdigit() else held, row.split()[0])
+    if screen.startswith("failures/"):
+        return jobs(failed.format("queue = 'video' AND %s IN (error, name, worker)"), text)
     if screen.startswith("job/"):
         members = "job_id IN (SELECT job_id FROM jobq.members(%s))"
         return jobs(f"{members} AND state = %s", int(place), text.split()[1])
@@ -127,10 +153,11 @@ def test_every_link_lists_the_jobs_that_it_counted(web, open_page):
     page = open_page()
     page.click("Show all")
     problems = 0
-    for screen in "overview", "dead", "queue/mail", *(f"job/{batch}" for batch in batches):
+    screens = "overview", "dead", "queue/mail", "groups", "workers", "failures/queue%3Dvideo"
+    for screen in *screens, "schedules", *(f"job/{batch}" for batch in batches):
         page.show(web.url, screen)
         links = page.driver.execute_script(LIST_LINKS)
-        assert links, screen
+        assert bool(links) == (screen != "schedules"), screen
         for address, text, row in links:
             expected = expected_jobs(web, screen, text, row)
             page.show(web.url, address)
@@ -142,6 +169,8 @@ def test_every_link_lists_the_jobs_that_it_counted(web, open_page):
                 count = re.search(r"(\d+)\+? jobs? (?:in|waiting)", row)
             else:
                 count = re.search(r"^(\d+) |\s(\d+)$", text)
+            if screen == "workers":
+                count = re.search(r"^(\d+)$", text)
             assert not count or int(count[count.lastindex]) == len(listed), (screen, text, row)
             if "no_transaction" in address or address.startswith("members/"):
                 look_at(page, address.split("/")[0])
@@ -207,7 +236,8 @@ def test_search_finds_finished_keys_and_bad_addresses_replace_the_screen(web, op
     look_at(page, "search")
 
     for address, words in {
-        "job/12x": "Invalid address",
+        "job/12x": "Job not found",
+        "members/99999999999999999999": "Job not found",
         "members/1": "Not found",
         "queue/100%": 'queue "100%"',
         "queue/mail/bogus": "Invalid address",

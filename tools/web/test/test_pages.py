@@ -1516,14 +1516,17 @@ def each_screen(web, page, minutes):
     yield "sign-in"
     web.set_for_database("jobq.test", "on")  # so that the session uses the test clock
     web.queue("new")
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker, jobq.undrain_worker TO ops")
     page.sign_in(web.url, "ops")
     page.show(web.url, "queue/new")
     yield "empty"
     page.open("about:blank")
     web.sql("SELECT jobq.drop_queue('new')")
     workflow = load_sample_history(web, minutes)
-    names = "overview", "workers", "dead", "groups", "schedules", "events"
+    web.sql("SELECT jobq.report_worker('mail-7d9f8b6c5-x2k4q-4172-9f3a', '{mail}')")
+    names = "overview", "workers", "dead", "groups", "schedules", "events", "failures"
     screens = {name: name for name in names} | {
+        "active": "queue/llm/active",
         "queue": "queue/llm/dead",
         "job": f"job/{workflow}",
         "schedule": "schedules/nightly-invoices",
@@ -1544,16 +1547,19 @@ def each_screen(web, page, minutes):
 
 
 def test_every_screen_passes_accessibility_checks(web, page):
-    """Runs axe-core in light and dark mode, and checks that nothing overflows on a phone."""
+    """Runs axe-core in light and dark mode, and checks that nothing overflows or is clipped."""
     found = []
     for name in each_screen(web, page, SAMPLE_MINUTES):
-        for width, color_scheme in (390, "dark"), (1360, "light"):
+        for width, color_scheme in (390, "dark"), (1280, "light"):
             page.set_viewport(width, color_scheme)
             found += [
                 [name, color_scheme, *violation] for violation in page.accessibility_violations()
             ]
             if page.horizontal_overflow() > 0:
                 found.append([f"{name} is {page.horizontal_overflow()} pixels too wide"])
+        found += [
+            [f"{name}: {table} is clipped by {n} pixels"] for table, n in page.clipped_tables()
+        ]
     assert not found, "\n".join(str(line) for violation in found for line in violation)
 
 
