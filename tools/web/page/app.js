@@ -50,6 +50,7 @@ const SLOW_REFRESH_MS = 10000;
 const RETRY_ACCESS_MS = 5000;
 
 let accessLost = false; // true once the host application has denied a request
+let shownTo = null; // identifies the session that this tab has shown data to
 let refreshTimer = 0;
 let latestRefreshId = 0;
 let lastUpdatedAt = null;
@@ -281,10 +282,12 @@ async function refresh() {
 		);
 }
 
-// Shows the dashboard after a sign-in. If this tab has shown it before, the user may have changed,
-// so reload the page to discard whatever any module remembers.
+// Shows the dashboard after a sign-in. If the user may have changed, reload the page to discard
+// whatever any module remembers. Otherwise, keep any warning about an interrupted change.
 function showDashboard() {
-	if (!byId('top').hidden) return location.reload();
+	const viewer = JSON.stringify([session.role, session.database, session.payloads]);
+	if (shownTo && (mounted || shownTo !== viewer)) return location.reload();
+	shownTo = viewer;
 	byId('sign-in').hidden = true;
 	byId('top').hidden = byId('main').hidden = false;
 	byId('database').textContent = escapeInvisible(

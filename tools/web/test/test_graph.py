@@ -76,7 +76,7 @@ def test_graph_collapses_a_large_batch_but_shows_its_dead_member(web, open_page)
     page = open_page(screen=f"job/{batch}")
     page.wait_for_text(f"Job {needle} is dead")
     assert "dead" in page.get("link", "needle").text
-    for words in "1,000+ more jobs", "37 more dependents", "partial", "10,000+ child jobs":
+    for words in "1,000+ more jobs", "37 more dependents", "partial", "10,000+ unfinished":
         page.wait_for_text(words)
     assert "150 ready" not in page.text()
     check_appearance(page, "graph-batch")
