@@ -66,6 +66,26 @@ SELECT count(jobq.enqueue('small', '1', unique_key => n::text)) FROM generate_se
 SELECT count(*) AS all_ten FROM claim('{small}', 10, max_bytes => 2000);
 SELECT jobq.enqueue('small', to_jsonb(repeat('x', 3000)), unique_key => '11', on_conflict => 'replace') > 0 AS replaced;
 SELECT count(*) AS grown FROM claim('{small}', 10, max_bytes => 2000);
+-- Whatever writes a large payload records its size. Older rows are measured by the claim.
+SELECT jobq.create_queue('sized.dead'), jobq.create_queue('sized', dead_letter_queue => 'sized.dead');
+CREATE VIEW sizes AS SELECT array_agg(payload_bytes ORDER BY j.id) AS sizes
+	FROM jobq_internal.job j JOIN jobq_internal.queue q ON q.id = j.queue_id WHERE q.name LIKE 'sized%';
+CREATE FUNCTION lines(n int) RETURNS jsonb LANGUAGE sql RETURN to_jsonb(repeat(E'\n', n));
+SELECT jobq.enqueue('sized', lines(3000), unique_key => 'k') AS sized \gset
+SELECT count(*) FROM jobq.enqueue_many('sized', jsonb_build_array(lines(4000), 1), delay => '1 day');
+TABLE sizes;
+SELECT jobq.enqueue('sized', lines(5000), unique_key => 'k', on_conflict => 'replace') = :sized;
+TABLE sizes;
+SELECT jobq.alter_job(:sized, payload => '1');
+TABLE sizes;
+SELECT jobq.continue_as_new(job_id, token, lines(6000)) FROM jobq.dequeue('sized');
+TABLE sizes;
+SELECT jobq.fail(job_id, token, 'no', retry => false) FROM jobq.dequeue('sized');
+SELECT jobq.redrive('sized');
+TABLE sizes;
+SELECT count(jobq.enqueue('sized', lines(6000))) FROM generate_series(1, 5);
+UPDATE jobq_internal.job SET payload_bytes = NULL WHERE id = :sized;
+SELECT count(*) AS three FROM claim('{sized}', 10, max_bytes => 30000);
 
 -- group_batch_each overrides group_batch per queue.
 SELECT jobq.create_queue(q) FROM unnest('{three,two}'::text[]) q;

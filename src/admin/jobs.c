@@ -332,7 +332,7 @@ update_job_row(JobAdminState *admin, const JobChanges *change)
 	if (change->max_attempts)
 		slot_set(slot, Anum_job_max_attempts, Int32GetDatum(*change->max_attempts));
 	if (change->payload)
-		slot_set(slot, Anum_job_payload, JsonbPGetDatum(change->payload));
+		store_job_set_payload(slot, JsonbPGetDatum(change->payload), 0);
 	if (change->run_at && is_pending(admin))
 		slot_set(slot, Anum_job_run_at, TimestampTzGetDatum(*change->run_at));
 	store_insert(table, &slot, 1);

@@ -46,6 +46,7 @@
 #include "store/error_kind.h"
 #include "store/store.h"
 #include "store/store_failure.h"
+#include "store/store_job.h"
 #include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 
@@ -175,7 +176,7 @@ build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOri
 	slot_copy_attr(job, Anum_job_unique_key, dead, Anum_dead_letter_unique_key);
 	if (!state->discard_steps)
 		slot_copy_attr(job, Anum_job_awaited, dead, Anum_dead_letter_awaited);
-	slot_copy_attr(job, Anum_job_payload, dead, Anum_dead_letter_payload);
+	store_job_set_payload(job, slot_value(dead, Anum_dead_letter_payload), 0);
 	slot_copy_attr(job, Anum_job_enqueued_by, dead, Anum_dead_letter_enqueued_by);
 	slot_copy_attr(job, Anum_job_batch, dead, Anum_dead_letter_batch);
 	slot_copy_attr(job, Anum_job_cost, dead, Anum_dead_letter_cost);

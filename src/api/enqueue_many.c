@@ -254,7 +254,7 @@ input_iter_next(const EnqueueManyState *state, JobInputIterator *iter, int job_i
 	input->unique_key = state->unique_keys ? state->unique_keys[job_index] : NULL;
 	input->cost = get_job_cost(state, job_index);
 	input->id = state->ids[job_index];
-	input->size_bound = 0;
+	input->payload_bound = input->size_bound = 0;
 }
 
 static int

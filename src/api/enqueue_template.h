@@ -72,7 +72,8 @@ typedef struct JobInput
 	text *unique_key; /* NULL if none */
 	NullableDatum cost;
 	int64 id;
-	int64 size_bound; /* upper bound on payload plus headers size, or 0 if unknown */
+	int64 payload_bound; /* upper bound on the payload's size, or 0 if unknown */
+	int64 size_bound;    /* upper bound on payload plus headers size, or 0 if unknown */
 } JobInput;
 
 extern void enqueue_parse_args(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch,
@@ -84,8 +85,9 @@ extern void enqueue_parse_args(FunctionCallInfo fcinfo, const char *function_nam
 static inline bool
 enqueue_precheck_size(const QueueInfo *queue, JobInput *input)
 {
-	input->size_bound = json_size_upper_bound(input->payload) +
-						(input->headers ? json_size_upper_bound(input->headers) : 0);
+	input->payload_bound = json_size_upper_bound(input->payload);
+	input->size_bound =
+		input->payload_bound + (input->headers ? json_size_upper_bound(input->headers) : 0);
 	return input->size_bound < queue->max_payload_bytes && utf8_always_convertible();
 }
 

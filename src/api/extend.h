@@ -2,8 +2,14 @@
 #ifndef JOBQ_EXTEND_H
 #define JOBQ_EXTEND_H
 
+#include "fmgr.h"
+
 #include "jobs/claims/lease.h"
 #include "store/store_step.h"
+
+extern PGDLLEXPORT Datum jobq_log(PG_FUNCTION_ARGS);
+extern PGDLLEXPORT Datum jobq_set_cost(PG_FUNCTION_ARGS);
+extern PGDLLEXPORT Datum jobq_step_with_status(PG_FUNCTION_ARGS);
 
 extern TimestampTz extend_job_lease(int64 job_id, int64 token, int64 lease_usecs);
 extern LeaseItemStatus extend_peek_status(int64 job_id, int64 token);

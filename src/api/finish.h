@@ -1,9 +1,14 @@
-/* finish.h: finishing a single job from an executor or another SQL function */
+/* finish.h: finishing jobs from an executor or another SQL function */
 #ifndef JOBQ_FINISH_H
 #define JOBQ_FINISH_H
 
 #include "datatype/timestamp.h"
+#include "fmgr.h"
 #include "utils/jsonb.h"
+
+#include "jobs/claims/lease.h"
+
+extern LeaseItem *finish_complete_many(FunctionCallInfo fcinfo, int *n);
 
 /* Call these functions between xact_call_begin() and xact_call_end(). */
 extern bool finish_complete_one(int64 job_id, int64 token, Jsonb *result);

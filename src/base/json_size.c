@@ -156,20 +156,33 @@ json_size(const Jsonb *json)
 	return Max((int64) VARSIZE(json) - VARHDRSZ, length == LENGTH_TOO_DEEP ? 0 : length);
 }
 
+/* Like json_size(), for a value that may be compressed or stored out of line. */
+int64
+json_datum_size(Datum datum)
+{
+	Jsonb *json = DatumGetJsonbP(datum);
+	int64 size = json_size(json);
+
+	if ((Pointer) json != DatumGetPointer(datum))
+		pfree(json);
+	return size;
+}
+
 /*
  * Compute a cheap upper bound on a value's size. Only numbers need to be examined, since any other
  * stored byte expands to at most MAX_ESCAPE_LENGTH bytes of text.
  *
- * If the value is large enough that it could exceed the depth limit (each level takes at least 8
- * bytes), return a size that fails every limit.
+ * A large value is measured exactly. Only such a value can exceed the depth limit, since each level
+ * takes at least 8 bytes. In that case, return a size that fails every limit.
  */
 int64
 json_size_upper_bound(const Jsonb *json)
 {
 	int64 stored_size = VARSIZE(json) - VARHDRSZ;
 
-	if (stored_size >= JOBQ_MAX_JSON_DEPTH * 8)
-		return PG_INT32_MAX;
+	StaticAssertStmt(JSON_LARGE_BYTES <= JOBQ_MAX_JSON_DEPTH * 8, "a deep value must be large");
+	if (stored_size >= JSON_LARGE_BYTES)
+		return Min(Max(stored_size, container_text_length(&json->root, 1)), PG_INT32_MAX);
 	return stored_size * MAX_ESCAPE_LENGTH + sum_numeric_text_lengths(&json->root);
 }
 

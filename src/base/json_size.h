@@ -7,6 +7,9 @@
 /* Maximum nesting depth. Many JSON parsers reject anything deeper. */
 #define JOBQ_MAX_JSON_DEPTH 1000
 
+/* From this stored size, a value may be compressed, and its upper bound is its exact size. */
+#define JSON_LARGE_BYTES 2000
+
 typedef enum JsonCheckResult
 {
 	JSON_WITHIN_LIMITS,
@@ -16,6 +19,7 @@ typedef enum JsonCheckResult
 } JsonCheckResult;
 
 extern int64 json_size(const Jsonb *json);
+extern int64 json_datum_size(Datum json);
 extern int64 json_size_upper_bound(const Jsonb *json);
 extern JsonCheckResult json_check_limits(const Jsonb *json, int32 max_bytes);
 extern void json_enforce_limits(const Jsonb *json, int32 max_bytes, const char *argname,

@@ -589,6 +589,7 @@ enqueue_to_dead_letter_queue(JobTables *tables, QueueInfo *target, TupleTableSlo
 	slot_copy_attr(slot, Anum_job_priority, job, Anum_job_priority);
 	slot_copy_attr(slot, Anum_job_name, job, Anum_job_name);
 	slot_copy_attr(slot, Anum_job_payload, job, Anum_job_payload);
+	slot_copy_attr(slot, Anum_job_payload_bytes, job, Anum_job_payload_bytes);
 	slot_set(slot, Anum_job_headers, transition_add_origin_header((Datum) 0, true, origin));
 	store_insert(tables->job, &slot, 1);
 	id_clear_inflight();

@@ -37,7 +37,8 @@ enum
 	Anum_job_unstarted,
 	Anum_job_round,
 	Anum_job_last_wait,
-	Natts_job = Anum_job_last_wait
+	Anum_job_payload_bytes,
+	Natts_job = Anum_job_payload_bytes
 };
 
 enum

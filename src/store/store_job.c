@@ -10,8 +10,10 @@
  */
 #include "postgres.h"
 
+#include "access/detoast.h"
 #include "access/xact.h"
 
+#include "base/json_size.h"
 #include "store/store.h"
 #include "store/store_dependency.h"
 #include "store/store_job.h"
@@ -157,12 +159,37 @@ store_job_set_last_wait(StoreTable *t, TupleTableSlot *job, const text *wait)
 					   1);
 }
 
+/* Return the payload_bytes column for a payload. See store_job_set_payload() for size_bound. */
+static ColumnUpdate
+payload_bytes_column(Datum payload, int64 size_bound)
+{
+	if (toast_raw_datum_size(payload) - VARHDRSZ < JSON_LARGE_BYTES)
+		return (ColumnUpdate){Anum_job_payload_bytes, 0, true};
+	return (ColumnUpdate){Anum_job_payload_bytes,
+						  Int32GetDatum(size_bound > 0 ? size_bound : json_datum_size(payload)),
+						  false};
+}
+
+/*
+ * Set the payload of a row that is about to be inserted. size_bound is its json_size_upper_bound(),
+ * or 0 if the caller hasn't computed that.
+ */
+void
+store_job_set_payload(TupleTableSlot *row, Datum payload, int64 size_bound)
+{
+	ColumnUpdate bytes = payload_bytes_column(payload, size_bound);
+
+	slot_set(row, Anum_job_payload, payload);
+	row->tts_values[bytes.column - 1] = bytes.value;
+	row->tts_isnull[bytes.column - 1] = bytes.isnull;
+}
+
 /* Advance a job's round and reset its counters. A NULL payload or headers keeps the old value. */
 void
 store_job_next_round(StoreTable *t, TupleTableSlot *job, const Jsonb *payload, const Jsonb *headers)
 {
 	int32 round = slot_job_round(job, Anum_job_round);
-	ColumnUpdate values[6] = {{Anum_job_round, Int32GetDatum(round + 1), false},
+	ColumnUpdate values[7] = {{Anum_job_round, Int32GetDatum(round + 1), false},
 							  {Anum_job_crashes, 0, true},
 							  {Anum_job_free_attempts, 0, true},
 							  {Anum_job_last_wait, 0, true}};
@@ -173,7 +200,10 @@ store_job_next_round(StoreTable *t, TupleTableSlot *job, const Jsonb *payload, c
 						errmsg("job has reached the limit of %d rounds", round),
 						errhint("Enqueue a new job to continue the work.")));
 	if (payload)
+	{
 		values[n++] = (ColumnUpdate){Anum_job_payload, PointerGetDatum(payload), false};
+		values[n++] = payload_bytes_column(PointerGetDatum(payload), 0);
+	}
 	if (headers)
 		values[n++] = (ColumnUpdate){Anum_job_headers, PointerGetDatum(headers), false};
 	update_columns(t, job, values, n);

@@ -24,6 +24,7 @@ extern bool store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 to
 extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token,
 									  bool unstarted);
 extern void store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now);
+extern void store_job_set_payload(TupleTableSlot *row, Datum payload, int64 size_bound);
 extern void store_job_set_last_wait(StoreTable *t, TupleTableSlot *job, const text *wait);
 extern void store_job_next_round(StoreTable *t, TupleTableSlot *job, const Jsonb *payload,
 								 const Jsonb *headers);

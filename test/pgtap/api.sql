@@ -127,7 +127,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'id created queue_id max_attempts priority timeout expires name group_key unique_key '
 			'payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease '
 			'batch returned crashes free_attempts cost dependent awaited left_token '
-			'no_handler no_transaction was_dead unstarted round last_wait'),
+			'no_handler no_transaction was_dead unstarted round last_wait payload_bytes'),
 		('dependency', 'job_id on_job ended since queue_id'),
 		('unresolved', 'seq job_id from_job cancels since'),
 		('member', 'batch job_id check_at in_after child unknown queue_id'),

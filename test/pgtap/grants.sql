@@ -129,6 +129,8 @@ INSERT INTO expected
 		('progress', 'c', $$SELECT jobq.progress({active}, {token}, '1')$$),
 		('step', 'c', $$SELECT jobq.step({active}, {token}, 's')$$),
 		('_step', 'c', $$SELECT jobq._step({active}, {token}, 's', NULL, false)$$),
+		('_write_many', 'c', $$SELECT jobq._write_many('{}', '{}', NULL, NULL,
+			'[["_step", {active}, {token}, "s", null, false]]')$$),
 		('_start_step', 'c', $$SELECT jobq._start_step({active}, {token}, 's', 1, 1)$$),
 		('_discarded_child', 'c', $$SELECT jobq._discarded_child({active}, {token}, '{}')$$),
 		('continue_as_new', 'c', $$SELECT jobq.continue_as_new({active}, {token})$$),

@@ -23,16 +23,7 @@
 static int64
 jsonb_datum_size(Datum datum, bool isnull)
 {
-	Jsonb *json;
-	int64 size;
-
-	if (isnull)
-		return 0;
-	json = DatumGetJsonbP(datum);
-	size = json_size(json);
-	if ((Pointer) json != DatumGetPointer(datum))
-		pfree(json);
-	return size;
+	return isnull ? 0 : json_datum_size(datum);
 }
 
 /*
@@ -63,8 +54,9 @@ claim_budget_charge(ClaimBudget *budget, QueueInfo *queue, Snapshot snapshot, Ti
 		return;
 	datum = slot_datum(budget->slot, Anum_job_headers, &isnull);
 	budget->bytes_remaining -= jsonb_datum_size(datum, isnull);
-	datum = slot_datum(budget->slot, Anum_job_payload, &isnull);
-	budget->bytes_remaining -= jsonb_datum_size(datum, isnull);
+	datum = slot_datum(budget->slot, Anum_job_payload_bytes, &isnull);
+	budget->bytes_remaining -=
+		isnull ? json_datum_size(slot_value(budget->slot, Anum_job_payload)) : DatumGetInt32(datum);
 	if (ticket->lane != LANE_FRESH)
 	{
 		datum = steps_read(queue, ticket->job_id, &isnull);

@@ -119,7 +119,7 @@ ALTER TABLE jobq_internal.queue ALTER keep_dead DROP NOT NULL, ALTER keep_dead D
 ALTER TABLE jobq_internal.resource_fence ADD role jobq_internal.role, ADD queues int4multirange;
 ALTER TABLE jobq_internal.once_record ADD role jobq_internal.role, ADD queues int4multirange;
 
-ALTER TABLE jobq_internal.job ADD round int, ADD last_wait text;
+ALTER TABLE jobq_internal.job ADD round int, ADD last_wait text, ADD payload_bytes int;
 ALTER TABLE jobq_internal.dead_letter ADD round int;
 ALTER TABLE jobq_internal.history_far ADD round int;
 DO $do$
@@ -151,6 +151,9 @@ CREATE FUNCTION jobq._step(job_id bigint, token bigint, name text, result jsonb,
 CREATE FUNCTION jobq._start_step(job_id bigint, token bigint, name text, starts int,
 		max_attempts int)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_start_step';
+CREATE FUNCTION jobq._write_many(job_ids bigint[], tokens bigint[], results jsonb,
+		lock_timeout int, writes jsonb)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_write_many';
 CREATE FUNCTION jobq._spawn(job_id bigint, token bigint, step text, jobs jsonb)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_spawn_with_status';
 CREATE FUNCTION jobq._discarded_child(job_id bigint, token bigint, job_ids bigint[])
@@ -232,7 +235,7 @@ DO $do$
 DECLARE
 	names text := 'jobq.continue_as_new, jobq._step, jobq._start_step, jobq._spawn,
 		jobq._discarded_child, jobq._is_running, jobq._require, jobq._require_unchanged,
-		jobq._can_rerun';
+		jobq._write_many, jobq._can_rerun';
 BEGIN
 	CALL jobq_internal.restrict_to_owner('ROUTINE', names);
 	EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO PUBLIC', names);
@@ -2252,6 +2255,12 @@ COMMENT ON FUNCTION jobq._is_running IS
 'Internal: returns whether the server is working on a statement that starts with this tag, which is
 a comment with 12 hexadecimal digits. Unlike pg_stat_activity, it needs no privilege.';
 
+COMMENT ON FUNCTION jobq._write_many IS
+'Internal: makes the calls in writes, and then calls _complete_many(), so that they all share a
+commit. writes is a JSON array of arrays, each with "log", "set_cost" or "_step" followed by all of
+that function''s arguments. Positions in the result count the writes first, and lock_timeout applies
+to them too. Raises any error that one of the calls raises.';
+
 COMMENT ON FUNCTION jobq._step IS
 'Internal: step() for the client libraries. Returns `cancel` if the job has been cancelled, as
 extend() does, and otherwise `ok`. The result is saved either way.';
@@ -2562,7 +2571,8 @@ counters below, NULL means false or 0.
 - unstarted: The job left its last lease without having started, as far as we can tell.
 - round: Incremented by continue_as_new(). NULL means 1.
 - last_wait: Describes the wait that last suspended the job, until it saves a step. Every run must
-  reach that wait.';
+  reach that wait.
+- payload_bytes: Size of a large payload, so that a claim need not decompress it. NULL if unknown.';
 
 COMMENT ON TABLE jobq_internal.unique_window IS
 'Unique key reservations made by unique_for. A key has at most two: the current reservation and the
