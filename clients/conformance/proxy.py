@@ -1,5 +1,6 @@
 """A TCP proxy that injects network faults between a worker and the server."""
 
+import re
 import socket
 import struct
 import threading
@@ -84,7 +85,7 @@ class Link:
             self.statement = first.lower() if kind == b"Q" else self.prepared.get(name, b"")
             if b"dequeue" in self.statement or b"jobq._wait(" in self.statement:
                 self.purpose = "claims"
-            elif b"complete_many" in self.statement or b"fail_many" in self.statement:
+            elif re.search(b"complete_many|fail_many|_write_many", self.statement):
                 self.purpose = "results"
         if kind in (b"E", b"Q"):
             self.proxy.statements.append(self.statement)

@@ -406,6 +406,14 @@ async function runInTransaction(tx, { queue, jobs, ahead }) {
 const commands = {
 	enqueue: (c) => within(c, (tx) => jobOf(c).enqueue(tx, c.payload, camel(c.options))),
 	enqueue_many: (c) => within(c, (tx) => jobOf(c).enqueueMany(tx, c.payloads, camel(c.options))),
+	enqueue_each: (c) =>
+		Promise.all(
+			c.payloads.map((payload) =>
+				jobOf(c)
+					.enqueue(pool, payload)
+					.catch(() => null),
+			),
+		),
 	batch: (c) =>
 		within(c, async (tx) => {
 			const batch = await jobOf(c).openBatch(tx, c.payload, camel(c.options));

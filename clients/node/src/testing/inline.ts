@@ -11,7 +11,7 @@ import { errorText, joinTruncated } from '../job/error-text';
 import type { InternalDefinition } from '../job/handlers';
 import { runJobMiddleware } from '../job/middleware';
 import { Snooze, Discard, LeaseEnded, RetryIn, validateOutcome } from '../job/outcomes';
-import { inBaseContext } from '../worker/async-context';
+import { inBaseContext } from '../db/async-context';
 import { planRetry, logInvalidRetryDelay } from '../worker/backoff';
 import { JobRun } from '../worker/claimed-job';
 import { HandlerRegistry } from '../worker/handler-registry';

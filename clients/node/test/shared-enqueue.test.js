@@ -1,0 +1,131 @@
+// Concurrent enqueues on a pg pool. The conformance suite covers errors and lost responses.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { AsyncLocalStorage } = require('node:async_hooks');
+const test = require('node:test');
+const { Client, Pool } = require('pg');
+const { defineJob } = require('..');
+const { url, sql, queue, until } = require('./support');
+
+const range = (n) => Array.from({ length: n }, (_, i) => i);
+const caller = new AsyncLocalStorage();
+
+// Returns a job definition, a pool, and the statements that the pool's clients have run.
+async function setUp(t, config = {}, PoolClass = Pool) {
+	const statements = [];
+	class RecordingClient extends Client {
+		query(text, values, ...rest) {
+			const isShared = text.includes('unnest');
+			statements.push({ text, values, isShared, caller: caller.getStore() });
+			return super.query(text, values, ...rest);
+		}
+	}
+	const pool = new PoolClass({ connectionString: url, Client: RecordingClient, ...config });
+	t.after(() => pool.ending || pool.end());
+	return { job: defineJob('send', { queue: await queue(t) }), pool, statements };
+}
+
+test('concurrent enqueues share statements outside their contexts, and get their own jobs', async (t) => {
+	const { job, pool, statements } = await setUp(t);
+	const other = defineJob('a "quoted",\nname', { queue: job.queue });
+	const calls = range(1200).map((n) => ({
+		name: (n % 5 === 0 ? other : job).name,
+		payload: [n, null, '', `\\n"\n${n}`, { n }][n % 5],
+		priority: n % 3 === 0 ? n : 1000,
+	}));
+	const ids = await Promise.all(
+		calls.map(({ name, payload, priority }, n) =>
+			caller.run(n, () =>
+				(name === job.name ? job : other).enqueue(pool, payload, n % 3 ? {} : { priority }),
+			),
+		),
+	);
+	const stored = `SELECT name, payload, priority
+		FROM unnest($1::bigint[]) WITH ORDINALITY x (id, n), jobq.job(id) ORDER BY n`;
+	assert.deepEqual(await sql(stored, [ids]), calls);
+	assert.deepEqual(statements.map((one) => one.caller).sort(), [
+		0,
+		1,
+		...Array(3).fill(undefined),
+	]);
+	await until('the clients are released', () => pool.idleCount === pool.totalCount);
+});
+
+test('a statement has at most 1 MB of payloads', async (t) => {
+	const { job, pool, statements } = await setUp(t);
+	await Promise.all(range(14).map(() => job.enqueue(pool, 'x'.repeat(240000))));
+	const sizes = statements.map(({ values }) => Math.round(values[1].length / 240000));
+	assert.deepEqual(sizes.sort(), [1, 1, 4, 4, 4]);
+});
+
+test('nothing is shared if the callers could differ, or a job could wait for a lock', async (t) => {
+	class Scoped extends Pool {
+		query(...args) {
+			return super.query(...args);
+		}
+	}
+	const cases = [
+		{ config: { max: 1 } },
+		{ PoolClass: Scoped },
+		{ change: (pool) => (pool.connect = pool.connect.bind(pool)) },
+		{ change: (pool) => pool.on('acquire', () => {}) },
+		{ options: { uniqueKey: 'key' } },
+		{ options: { after: [] } },
+	];
+	for (const { config, PoolClass, change, options } of cases) {
+		const { job, pool, statements } = await setUp(t, { max: 2, ...config }, PoolClass);
+		change?.(pool);
+		await Promise.all(range(6).map((n) => job.enqueue(pool, n, options)));
+		assert.equal(statements.length, 6);
+		await pool.end();
+	}
+});
+
+test('closing the pool waits for earlier enqueues, and refuses later ones', async (t) => {
+	const { job, pool } = await setUp(t);
+	const calls = range(600).map((n) => job.enqueue(pool, n));
+	const ended = pool.end();
+	await assert.rejects(job.enqueue(pool, 'late'), /after calling end/);
+	await ended;
+	assert.equal(new Set(await Promise.all(calls)).size, 600);
+});
+
+test('an enqueue does not wait behind statements that hang', async (t) => {
+	let hung = 0;
+	let resolve;
+	const released = new Promise((done) => (resolve = done));
+	class Hanging extends Client {
+		query(...args) {
+			return hung++ < 2 ? released.then(() => super.query(...args)) : super.query(...args);
+		}
+	}
+	const { job, pool } = await setUp(t, { Client: Hanging });
+	const stuck = range(2).map((n) => job.enqueue(pool, n));
+	await until('two statements hang', () => hung === 2);
+	await Promise.all(range(5).map((n) => job.enqueue(pool, n)));
+	resolve();
+	await Promise.all(stuck);
+});
+
+test('a stream of enqueues lets other queries use the pool', async (t) => {
+	const { job, pool, statements } = await setUp(t, { max: 2 });
+	let isDone = false;
+	const streams = range(20).map(async (n) => {
+		while (!isDone) await job.enqueue(pool, n);
+	});
+	await until('the enqueues share statements', () => statements.some((one) => one.isShared));
+	await pool.query('SELECT');
+	isDone = true;
+	await Promise.all(streams);
+});
+
+test('concurrent enqueues create their queue, and all fail if they cannot connect', async (t) => {
+	const { job, pool } = await setUp(t);
+	await sql('SELECT jobq.drop_queue($1)', [job.queue]);
+	assert.equal(new Set(await Promise.all(range(9).map((n) => job.enqueue(pool, n)))).size, 9);
+
+	const broken = new Pool({ connectionString: `${url}_missing` });
+	const results = await Promise.allSettled(range(9).map((n) => job.enqueue(broken, n)));
+	assert.deepEqual(new Set(results.map(({ reason }) => reason.code)), new Set(['3D000']));
+});
