@@ -12,7 +12,7 @@
 # measure jobq alone, name it as the only peer.
 #
 # Environment:
-#	PARTS="local cloud single rate latency groups snapshot slow"
+#	PARTS="local cloud single requests burst rate latency groups snapshot slow"
 #	             the first two run the workloads below, and the others run no-op jobs
 #	WORKLOADS="wait idle insert progress steps children payload transaction query"
 #	LANGUAGES="node python django go"

@@ -1,13 +1,17 @@
 """Measures no-op jobs, with producers and workers running at the same time."""
 
 import contextlib
+import functools
 import os
 import random
 import statistics
 import time
 
 import psycopg
+from peers import Peer
 from process import Failed, Fleet, cpu_seconds
+
+from servers import addresses
 
 SECONDS = float(os.environ["SECS"])
 SNAPSHOT_SECONDS = float(os.environ["SNAPSHOT_SECS"])
@@ -20,15 +24,17 @@ FEW_WAITING = 1000  # backlog size at which single-job producers pause
 STEADY_RATE = 400  # jobs per second
 STEADY_WORKERS = 4
 SLOW_PRODUCERS = 16
+REQUESTS = 32  # concurrent callers in one process
+POOL_SIZE = 10
 
 
 @contextlib.contextmanager
-def running(peer, producers=1):
+def running(peer, producers=1, **environment):
     """Runs the producers and one worker."""
     with Fleet(peer) as fleet:
         if peer.has_worker:
-            fleet.start("work")
-        fleet.start("produce", producers)
+            fleet.start("work", **environment)
+        fleet.start("produce", producers, **environment)
         fleet.wait_until_ready()
         yield fleet
 
@@ -158,6 +164,26 @@ def part_single(peer):
         # If the queue fell behind, its CPU time includes unfinished jobs, so discard the result.
         if result["rate"] > 0.8 * STEADY_RATE:
             peer.keep("steady", **result)
+
+
+def part_concurrent(part: str, callers: int, peer: Peer) -> None:
+    """Measures single-job enqueues by many callers in one process, locally and in the cloud."""
+
+    def produce(fleet: Fleet, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while (now := time.monotonic()) < end:
+            if not fleet.busy and fleet.next - fleet.done < 5 * BATCH:
+                fleet.add(BATCH, callers, command="concurrently")
+            fleet.listen(end - now)
+
+    results = {}
+    for setting in "local", "cloud":
+        peer.prepare(slow=setting == "cloud")
+        with running(peer, PEERS_POOL=str(POOL_SIZE), **addresses(setting)) as fleet:
+            produce(fleet, SECONDS)
+            peer.analyze()
+            results[setting] = measure(peer, fleet, functools.partial(produce, fleet, SECONDS))
+    peer.keep(part, **results["local"], cloud=results["cloud"]["rate"])
 
 
 def part_latency(peer):

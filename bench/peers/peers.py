@@ -10,26 +10,27 @@ from servers import REDIS, addresses, sql
 
 # Each row has the language, the queue, its name in the tables, a variant of its settings, and the
 # parts that it runs.
+EACH = "single requests burst"
 NOOP = [
-    ("node", "jobq", "jobq", "default", "single rate latency groups snapshot slow"),
-    ("node", "graphile-worker", "Graphile Worker", "tuned", "single rate latency snapshot slow"),
+    ("node", "jobq", "jobq", "default", f"{EACH} rate latency groups snapshot slow"),
+    ("node", "graphile-worker", "Graphile Worker", "tuned", f"{EACH} rate latency snapshot slow"),
     ("node", "graphile-worker", "Graphile Worker", "groups", "groups"),
     ("node", "pg-boss", "pg-boss", "tuned", "rate latency snapshot"),
-    ("node", "pg-boss", "pg-boss", "polling", "single slow"),
+    ("node", "pg-boss", "pg-boss", "polling", f"{EACH} slow"),
     ("node", "pg-boss", "pg-boss", "groups", "groups"),
     ("node", "bullmq", "BullMQ on Redis", "default", "latency"),
-    ("node", "bullmq", "BullMQ on Redis", "tuned", "single rate"),
-    ("node", "bullmq", "BullMQ on Redis (fsync always)", "tuned", "single rate"),
-    ("node", "bullmq", "BullMQ on PostgreSQL", "tuned", "single rate latency"),
+    ("node", "bullmq", "BullMQ on Redis", "tuned", f"{EACH} rate"),
+    ("node", "bullmq", "BullMQ on Redis (fsync always)", "tuned", f"{EACH} rate"),
+    ("node", "bullmq", "BullMQ on PostgreSQL", "tuned", f"{EACH} rate latency"),
     ("node", "bare", "Bare SQL", "default", "single rate"),
     ("python", "jobq", "jobq", "default", "single rate latency groups"),
     ("python", "procrastinate", "Procrastinate", "tuned", "single rate latency"),
     ("python", "procrastinate", "Procrastinate", "groups", "groups"),
     ("python", "pgmq", "pgmq", "tuned", "single rate latency"),
     ("python", "pgmq", "pgmq", "groups", "groups"),
-    ("go", "jobq", "jobq", "default", "single rate latency"),
-    ("go", "river", "River", "default", "single"),
-    ("go", "river", "River", "tuned", "single rate latency"),
+    ("go", "jobq", "jobq", "default", f"{EACH} rate latency"),
+    ("go", "river", "River", "default", EACH),
+    ("go", "river", "River", "tuned", f"{EACH} rate latency"),
 ]
 
 # Like NOOP, but the last column lists workloads.
@@ -38,6 +39,7 @@ ALL = f"{BASIC} progress steps children transaction"
 REALISTIC = [
     ("node", "jobq", "jobq", "default", f"{ALL} idle"),
     ("node", "bullmq", "BullMQ on Redis", "no history", f"{BASIC} progress steps children idle"),
+    ("node", "bullmq", "BullMQ on Redis (fsync always)", "no history", "steps"),
     ("node", "dbos", "DBOS", "no queue", "steps children"),
     ("node", "bare", "Bare SQL", "default", "transaction"),
     ("python", "jobq", "jobq", "default", ALL),

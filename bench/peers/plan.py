@@ -13,6 +13,8 @@ from titles import SUMMARY_QUEUES, SUMMARY_ROWS, WORKLOADS
 
 NOOP_PARTS = {
     "single": noop.part_single,
+    "requests": functools.partial(noop.part_concurrent, "requests", noop.REQUESTS),
+    "burst": functools.partial(noop.part_concurrent, "burst", noop.BATCH),
     "rate": noop.part_rate,
     "latency": noop.part_latency,
     "groups": noop.part_groups,
@@ -40,10 +42,10 @@ def select(language):
 
 
 def part_steps(part, peers):
+    if part in ("cloud", "requests", "burst") and not (PEERS_DIR / "toxiproxy.done").exists():
+        return []
     if part in NOOP_PARTS:
         return [Step(part, part, NOOP_PARTS[part], peer) for peer in peers if part in peer.tests]
-    if part == "cloud" and not (PEERS_DIR / "toxiproxy.done").exists():
-        return []
     return [
         Step(part, f"{part} {name}", functools.partial(workloads.measure, part, name), peer)
         for name in chosen("WORKLOADS", WORKLOADS)

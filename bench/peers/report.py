@@ -22,8 +22,11 @@ COSTS = {
     "Producer CPU": "producer",
     "Server CPU": "server",
 }
+CONCURRENT = {**COSTS, "Jobs/s, cloud": "cloud"}
 TABLES = {
     "single": COSTS,
+    "requests": CONCURRENT,
+    "burst": CONCURRENT,
     "steady": COSTS,
     "rate": COSTS,
     "latency": {"Enqueue call": "call", "p50": "p50", "p99": "p99", "Call + p50": "total"},
@@ -42,6 +45,8 @@ COMPARED = {
         for setting in SETTINGS
     },
     "single": ("Single jobs", {"rate": "throughput", **CPU}),
+    "requests": ("Concurrent requests", {"rate": "throughput", "cloud": "cloud throughput", **CPU}),
+    "burst": ("Bursts", {"rate": "throughput", "cloud": "cloud throughput", **CPU}),
     "steady": ("Steady load", CPU),
     "rate": ("Bulk enqueueing", {"rate": "throughput", **CPU}),
     "latency": (

@@ -17,7 +17,9 @@ BARE = "Bare SQL"
 
 SUMMARY_QUEUES = ["jobq", "Graphile Worker", "pg-boss", "BullMQ on Redis"]
 SUMMARY_ROWS = [
-    ("No-op jobs per second, enqueued one by one", "single", "rate", ""),
+    ("No-op jobs per second, enqueued by 32 concurrent requests", "requests", "rate", ""),
+    ("The same, with `Promise.all` over 1,000 enqueues", "burst", "rate", ""),
+    ("The same, enqueued one by one from 8 processes", "single", "rate", ""),
     ("Latency from calling `enqueue` to job start, in an idle queue", "latency", "total", " ms"),
     ("Server CPU time per job, at 400 no-op jobs per second", "steady", "server", " µs"),
     ("No-op jobs per second, enqueued 1,000 at a time", "rate", "rate", ""),

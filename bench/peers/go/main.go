@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // Payload is the job payload for every peer: PEERS_PAYLOAD plus the benchmark's own fields.
@@ -63,6 +65,10 @@ func produce(ctx context.Context, p producer) {
 		var command string
 		var first, count, groups int
 		fmt.Sscan(lines.Text(), &command, &first, &count, &groups)
+		callers := 1
+		if command == "concurrently" {
+			callers, groups = groups, 0
+		}
 		job := func(n int) Payload {
 			payload := maps.Clone(template)
 			payload["n"] = n
@@ -83,15 +89,39 @@ func produce(ctx context.Context, p producer) {
 		for i := range jobs {
 			jobs[i] = job(first + i)
 		}
-		if command == "each" {
-			for _, job := range jobs {
-				check(p.one(ctx, job))
-			}
-		} else {
+		if command == "add" {
 			check(p.many(ctx, jobs))
+		} else {
+			enqueueEach(ctx, p, jobs, callers)
 		}
 		fmt.Println("added", count)
 	}
+}
+
+// enqueueEach makes one call per job, from this many goroutines.
+func enqueueEach(ctx context.Context, p producer, jobs []Payload, callers int) {
+	var taken atomic.Int64
+	var others sync.WaitGroup
+	call := func() {
+		for n := int(taken.Add(1)); n <= len(jobs); n = int(taken.Add(1)) {
+			check(p.one(ctx, jobs[n-1]))
+		}
+	}
+	for range callers - 1 {
+		others.Go(call)
+	}
+	call()
+	others.Wait()
+}
+
+// newPool opens a pool of PEERS_POOL connections, or of the default size.
+func newPool(ctx context.Context) (*pgxpool.Pool, error) {
+	config, err := pgxpool.ParseConfig(os.Getenv("PEERS_URL"))
+	if err != nil {
+		return nil, err
+	}
+	fmt.Sscan(os.Getenv("PEERS_POOL"), &config.MaxConns)
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 // work runs a worker with a handler that counts jobs and ordering violations within groups.

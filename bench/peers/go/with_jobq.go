@@ -28,9 +28,13 @@ func (withJobq) setup(ctx context.Context, _ string) (any, error) {
 	return map[string]any{"queues": jobq.Queues{"q": 100}}, err
 }
 
-type jobqProducer struct{ db *pgx.Conn }
+type jobqProducer struct{ db jobq.DB }
 
 func (withJobq) producer(ctx context.Context, _ string) (producer, error) {
+	if os.Getenv("PEERS_POOL") != "" {
+		pool, err := newPool(ctx)
+		return jobqProducer{pool}, err
+	}
 	db, err := pgx.Connect(ctx, os.Getenv("PEERS_URL"))
 	return jobqProducer{db}, err
 }

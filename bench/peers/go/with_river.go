@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"os"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -46,12 +45,8 @@ func (w *compareWorker) Work(_ context.Context, job *river.Job[compareArgs]) err
 	return nil
 }
 
-func riverPool(ctx context.Context) (*pgxpool.Pool, error) {
-	return pgxpool.New(ctx, os.Getenv("PEERS_URL"))
-}
-
 func (withRiver) setup(ctx context.Context, variant string) (any, error) {
-	pool, err := riverPool(ctx)
+	pool, err := newPool(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +66,7 @@ func (withRiver) setup(ctx context.Context, variant string) (any, error) {
 type riverProducer struct{ client *river.Client[pgx.Tx] }
 
 func (withRiver) producer(ctx context.Context, variant string) (producer, error) {
-	pool, err := riverPool(ctx)
+	pool, err := newPool(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +92,7 @@ func (p riverProducer) many(ctx context.Context, jobs []Payload) error {
 }
 
 func (withRiver) work(ctx context.Context, variant string, run func(Payload)) error {
-	pool, err := riverPool(ctx)
+	pool, err := newPool(ctx)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func (riverWorkloads) work(ctx context.Context, variant string, count func(Paylo
 			return err
 		})
 	}
-	queuePool, err := riverPool(ctx)
+	queuePool, err := newPool(ctx)
 	if err != nil {
 		return err
 	}

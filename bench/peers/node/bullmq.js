@@ -17,7 +17,9 @@ const settings = {
 	},
 };
 
-const redis = { path: process.env.REDIS_SOCKET, password: process.env.PGPASSWORD };
+const redis = process.env.PEERS_REDIS
+	? { url: process.env.PEERS_REDIS }
+	: { path: process.env.REDIS_SOCKET, password: process.env.PGPASSWORD };
 const connection = (variant) =>
 	onPostgres ? { connectionString: process.env.PEERS_URL, ...settings[variant].pool } : redis;
 const backend = onPostgres ? [createPostgresBackend] : [];

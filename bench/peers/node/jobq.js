@@ -1,7 +1,7 @@
 // jobq through its Node.js library, with default options.
 'use strict';
 
-const { Client } = require('pg');
+const { Client, Pool } = require('pg');
 const { defineJob, Worker } = require('jobq-client');
 
 const url = process.env.PEERS_URL;
@@ -19,8 +19,9 @@ exports.setup = async () => {
 };
 
 exports.producer = async () => {
-	const db = new Client(url);
-	await db.connect();
+	const max = Number(process.env.PEERS_POOL);
+	const db = max ? new Pool({ connectionString: url, max }) : new Client(url);
+	if (!max) await db.connect();
 	return {
 		one: ({ data }) => job.enqueue(db, data),
 		many: (jobs) => {

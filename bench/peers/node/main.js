@@ -38,6 +38,13 @@ async function produce() {
 		} else if (command === 'each') {
 			for (const job of jobs(first, count, groups)) await producer.one(job);
 			say('added', count);
+		} else if (command === 'concurrently') {
+			const remaining = jobs(first, count, 0).values();
+			const call = async () => {
+				for (const job of remaining) await producer.one(job);
+			};
+			await Promise.all(Array.from({ length: Number(words[2]) }, call));
+			say('added', count);
 		} else {
 			await producer.many(jobs(first, count, groups));
 			say('added', count);
