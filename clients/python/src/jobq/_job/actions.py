@@ -21,14 +21,14 @@ class Action(enum.IntEnum):
     outcomes, because they also release the remaining jobs in a group lease.
     """
 
-    UPDATE = enum.auto()  # log lines as a JSON array, the last line's sequence number, cost
     PROGRESS = enum.auto()  # value
-    STEP = enum.auto()  # name, result
     START_STEP = enum.auto()  # name, this run's starts, max_attempts
-    CHECKPOINT = enum.auto()  # value
     SPAWN = enum.auto()  # step name, child jobs, the child jobs' queue
     FINISHED_WAITS = enum.auto()  # fetches the results of earlier waits and child jobs
     DISCARDED_CHILD = enum.auto()  # the IDs of dead child jobs
+    UPDATE = enum.auto()  # log lines as a JSON array, the last line's sequence number, cost
+    STEP = enum.auto()  # name, result
+    CHECKPOINT = enum.auto()  # value
     COMPLETE = enum.auto()  # result
     SUSPEND = enum.auto()  # name, timeout, run_at, any_of
     AWAIT = enum.auto()  # step name, child jobs, the child jobs' queue

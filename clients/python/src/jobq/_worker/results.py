@@ -1,8 +1,9 @@
 """The worker's second connection, which sends outcomes and every other write for its jobs.
 
-Operations wait in one queue. Each round takes all of them, and sends one statement per action. An
-idle worker therefore writes immediately, and a busy one in large batches. If a statement fails
-because of one job, the batch is bisected so that the other jobs are unaffected.
+Operations wait in one queue. Each round takes all of them, and sends one statement for its log
+lines, steps and completions, and one for each other action. An idle worker therefore writes
+immediately, and a busy one in large batches. If a statement fails because of one job, it is split
+by action and then bisected, so that the other jobs are unaffected.
 """
 
 from __future__ import annotations
@@ -11,8 +12,10 @@ import collections
 import concurrent.futures
 import contextlib
 import functools
+import itertools
 import logging
 import math
+import operator
 import queue
 import threading
 import time
@@ -32,7 +35,7 @@ from .._log import log
 from .._log_buffer import buffered_log
 from ..errors import Discard, ServerError, sqlstate
 from .job_result import DROPPED_WITHOUT_REASON, replace_rejected, replace_too_large
-from .operations import OUTCOME_ACTIONS, Operation, send_batch
+from .operations import MERGED_ACTIONS, OUTCOME_ACTIONS, Operation, is_compact, send_batch
 from .postponed import AUTO_LOCK_TIMEOUT, MIN_LOCK_TIMEOUT, PostponedOperations
 from .updates import UpdateScheduler, as_rows, batch_by_size, split_update, take_log, take_progress
 
@@ -228,7 +231,7 @@ class ResultWriter(threading.Thread):
                 updates += self._updates.take_due(self._postponed.has)
             self._unconfirmed.update(dict.fromkeys(updates))
         operations += updates
-        if self._waits_to_interrupt and {op.action for op in operations} != {Action.COMPLETE}:
+        if self._waits_to_interrupt and not is_compact(operations):
             self._send_interrupt()
         self._send_all(operations, AUTO_LOCK_TIMEOUT)
         self._round_queued_at = None
@@ -244,7 +247,7 @@ class ResultWriter(threading.Thread):
             return None
 
     def _send_interrupt(self) -> None:
-        """Sends an interrupt request that can't go along with a batch of completions.
+        """Sends an interrupt request that can't go along with the round.
 
         If the server rejects it, the wait just runs until its timeout.
         """
@@ -274,7 +277,11 @@ class ResultWriter(threading.Thread):
         by_action = collections.defaultdict(list)
         for operation in operations:
             by_action[operation.action].append(operation)
-        for action, batch in sorted(by_action.items()):
+        merged = sorted(MERGED_ACTIONS.intersection(by_action))
+        for action in sorted(by_action):
+            if len(merged) > 1 and action is merged[0] and lock_wait == AUTO_LOCK_TIMEOUT:
+                self._send_together([by_action[one] for one in merged])
+            batch = by_action[action]
             if action is Action.HAND_OVER:
                 for operation in batch:
                     self._hand_over(operation)
@@ -286,6 +293,27 @@ class ResultWriter(threading.Thread):
                     self._send_batch(part, lock_wait)
             else:
                 self._send_batch(batch, lock_wait)
+
+    def _send_together(self, batches: list[list[Operation]]) -> None:
+        """Tries to send batches with MERGED_ACTIONS as one transaction.
+
+        It leaves in each list only the operations that have yet to be sent or postponed.
+        """
+        if batches[0][0].action is Action.UPDATE and len(batch_by_size(batches[0])) > 1:
+            return
+        for batch in batches:
+            batch[:] = self._filter_postponed(batch)
+        if not (operations := [op for batch in batches for op in batch]):
+            return
+        try:
+            rows = self._query_with_retry(operations, AUTO_LOCK_TIMEOUT)
+        except Exception as error:
+            if classify_error(error) is ErrorClass.LOCKED:
+                self._postponed.last_lock_conflict_at = time.monotonic()
+            return
+        for batch in batches:
+            batch.clear()
+        self._handle_rows(operations, rows, AUTO_LOCK_TIMEOUT)
 
     def _hand_over(self, operation: Operation) -> None:
         run = operation.run
@@ -306,19 +334,25 @@ class ResultWriter(threading.Thread):
 
     def _send_batch(self, operations: list[Operation], lock_wait: int) -> None:
         """Sends operations that have the same action, until each is finished or postponed."""
-        if not (batch := self._filter_postponed(operations)):
+        if not operations or not (batch := self._filter_postponed(operations)):
             return
         try:
             rows = self._query_with_retry(batch, lock_wait)
         except Exception as error:
             self._recover_batch(batch, error, lock_wait)
             return
+        self._handle_rows(batch, rows, lock_wait)
+
+    def _handle_rows(self, batch: list[Operation], rows: Rows, lock_wait: int) -> None:
+        """Handles the response to a batch, in which any outcomes come last."""
         if batch[0].action not in OUTCOME_ACTIONS:
             self._send_replies(batch, rows)
-        elif to_resend := self._check_outcomes(batch, rows):
+        if batch[-1].action in OUTCOME_ACTIONS and (to_resend := self._check_outcomes(batch, rows)):
             self._send_all(to_resend, lock_wait)
-            batch = list(set(batch).difference(to_resend))
-        self._finish_operation(operations[0].action, batch)
+            resent = set(to_resend)
+            batch = [op for op in batch if op not in resent]
+        for action, finished in itertools.groupby(batch, operator.attrgetter("action")):
+            self._finish_operation(action, list(finished))
 
     def _filter_postponed(self, operations: list[Operation]) -> list[Operation]:
         """Returns the operations that can be sent now.
@@ -360,7 +394,7 @@ class ResultWriter(threading.Thread):
 
     def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
         """Runs the batch's statement, which may wait `lock_timeout` milliseconds for a lock."""
-        wait_id = self._take_interrupt() if batch[0].action is Action.COMPLETE else None
+        wait_id = self._take_interrupt() if is_compact(batch) else None
         try:
             return send_batch(self.connection, batch, lock_timeout, wait_id)
         except (ConnectionLost, ServerError):
