@@ -34,7 +34,7 @@ func GenericPlans(w *Worker) (plans int64, err error) {
 	var batch []*operation
 	job := &jobRun{Job: Job{ID: 1, Token: 1}}
 	for len(batch) < 8 {
-		batch = append(batch, &operation{action: actionUpdate, job: job})
+		batch = append(batch, &operation{action: actionRelease, job: job})
 		if _, err = w.results.execute(batch, time.Duration(len(batch))*time.Second); err != nil {
 			return 0, err
 		}

@@ -98,8 +98,8 @@ func (r *resultWriter) restoreInterrupt(id claimID) {
 	}
 }
 
-// sendInterrupt sends an interrupt request that can't go along with a batch of completions. If the
-// server rejects it, the wait just runs until its timeout.
+// sendInterrupt sends an interrupt request that can't go along with the round. If the server
+// rejects it, the wait just runs until its timeout.
 func (r *resultWriter) sendInterrupt() {
 	if id := r.takeInterrupt(); id != 0 {
 		_ = r.retryWhileUnavailable(func() error {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -23,14 +24,14 @@ const progressLockTimeout = 100 * time.Millisecond
 type action int
 
 const (
-	actionUpdate action = iota // log lines and cost
-	actionProgress
+	actionProgress action = iota
 	actionStartStep
-	actionStep
-	actionCheckpoint
 	actionSpawn
 	actionFinishedWaits
 	actionDiscardedChild
+	actionUpdate // log lines and cost
+	actionStep
+	actionCheckpoint
 	actionComplete
 	actionSuspend
 	actionAwait
@@ -44,6 +45,9 @@ const (
 	actionHandOver         // like actionFlush, but does not wait for postponed operations
 	actionNone             // never sent
 )
+
+// isMerged reports whether the action is one of those that can share a transaction.
+func (a action) isMerged() bool { return a >= actionUpdate && a <= actionComplete }
 
 // isOutcome reports whether the action records the outcome of an attempt.
 func (a action) isOutcome() bool {
@@ -147,7 +151,7 @@ func newColumnEncoder(value func(*operation) string) columnEncoder {
 
 // actionStatements holds the SQL for each action, and encoders for the parameters that follow the
 // job IDs and tokens. Each result row contains the operation's position, a status, and a value (for
-// waits only). Completions return a different format: see parseFailedStatuses.
+// waits only). Completions are sent by executeCompact instead.
 var actionStatements = [...]struct {
 	sql     string
 	columns []columnEncoder
@@ -158,9 +162,6 @@ var actionStatements = [...]struct {
 	actionProgress: {`SELECT n, jobq.progress(j, t, v::jsonb)::text, NULL
 		FROM ` + unnestSQL("v"),
 		[]columnEncoder{valueColumn}},
-	// A completion usually frees a slot, so it can also interrupt the claim connection's wait.
-	actionComplete: {`SELECT jobq._interrupt_wait($5), jobq._complete_many($1, $2, $3, $4)`,
-		[]columnEncoder{resultsColumn}},
 	actionFail: {`SELECT n, status, NULL
 		FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4::text[]::interval[],
 			retries => $5::text[]::boolean[]) WITH ORDINALITY r(j, status, n)
@@ -214,61 +215,133 @@ var actionStatements = [...]struct {
 		[]columnEncoder{queueColumn}},
 }
 
-// execute sends operations with the same action in one statement.
+// isCompact reports whether the operations go through jobq._complete_many or jobq._write_many.
+func isCompact(ops []*operation) bool {
+	if len(ops) <= 1 {
+		return len(ops) == 1 && ops[0].action == actionComplete
+	}
+	return !slices.ContainsFunc(ops, func(o *operation) bool { return !o.action.isMerged() })
+}
+
+// execute sends operations in one statement. They must have the same action, or merged actions in
+// order. An operation that succeeded normally may have no response.
 func (r *resultWriter) execute(
 	ops []*operation, lockTimeout time.Duration,
 ) (responses map[int]operationResponse, err error) {
+	if isCompact(ops) {
+		return r.executeCompact(ops, lockTimeout)
+	}
 	responses = map[int]operationResponse{}
 	if a := ops[0].action; a == actionFlush || a == actionHandOver {
 		return responses, nil
 	}
-	statement := actionStatements[ops[0].action]
-	args := []dbconn.Param{
-		dbconn.BigintArray(len(ops), func(i int) int64 { return ops[i].job.ID }),
-		dbconn.BigintArray(len(ops), func(i int) int64 { return ops[i].job.Token }),
-	}
+	statement, args := actionStatements[ops[0].action], jobColumns(ops)
 	for _, column := range statement.columns {
 		args = append(args, column(ops))
 	}
 	if ops[0].action == actionProgress {
 		lockTimeout = min(lockTimeout, progressLockTimeout)
 	}
-	args = append(args, dbconn.Text(strconv.FormatInt(lockTimeout.Milliseconds(), 10)))
-	if ops[0].action == actionComplete {
-		waitID := r.takeInterrupt()
-		args = append(args, waitID.param())
-		defer func() {
-			if err != nil {
-				r.restoreInterrupt(waitID)
-			}
-		}()
-	} else {
-		// Set lock_timeout in the same statement. The WHERE clause is evaluated before the
-		// subquery.
-		statement.sql = fmt.Sprintf(`SELECT * FROM (%s) limited
+	args = append(args, millisecondsParam(lockTimeout))
+	// Set lock_timeout in the same statement. The WHERE clause is evaluated before the subquery.
+	query := fmt.Sprintf(`SELECT * FROM (%s) limited
 			WHERE (SELECT set_config('lock_timeout', $%d, true)) <> ''`, statement.sql, len(args))
-	}
-	err = r.conn.Query(lockTimeout, statement.sql, args, func(row [][]byte) {
-		if ops[0].action != actionComplete {
-			i := int(dbconn.DecodeInt(row[0])) - 1
-			responses[i] = operationResponse{status: string(row[1]), value: bytes.Clone(row[2])}
-		} else if row[1] != nil {
-			parseFailedStatuses(row[1], responses)
-		}
+	err = r.conn.Query(lockTimeout, query, args, func(row [][]byte) {
+		i := int(dbconn.DecodeInt(row[0])) - 1
+		responses[i] = operationResponse{status: string(row[1]), value: bytes.Clone(row[2])}
 	})
 	return responses, err
 }
 
-// parseFailedStatuses decodes the result of jobq._complete_many into responses. The result is a
-// JSON array with a [position, status] pair for each job that could not be completed.
-func parseFailedStatuses(list []byte, responses map[int]operationResponse) {
+// executeCompact is execute for operations that satisfy isCompact. A completion usually frees a
+// slot, so the statement can also interrupt the claim connection's wait.
+func (r *resultWriter) executeCompact(
+	ops []*operation, lockTimeout time.Duration,
+) (responses map[int]operationResponse, err error) {
+	first := slices.IndexFunc(ops, func(o *operation) bool { return o.action == actionComplete })
+	if first < 0 {
+		first = len(ops)
+	}
+	waitID := r.takeInterrupt()
+	query := `SELECT jobq._interrupt_wait($5), jobq._complete_many($1, $2, $3, $4)`
+	args := append(jobColumns(ops[first:]),
+		resultsColumn(ops[first:]), millisecondsParam(lockTimeout), waitID.param())
+	writes, owners := encodeWrites(ops[:first])
+	if first > 0 {
+		query = `SELECT jobq._interrupt_wait($5), jobq._write_many($1, $2, $3, $4, $6)`
+		args = append(args, dbconn.Param{Value: writes})
+	}
+	responses = map[int]operationResponse{}
+	err = r.conn.Query(lockTimeout, query, args, func(row [][]byte) {
+		for i, status := range parseFailedStatuses(row[1]) {
+			if i < len(owners) {
+				responses[owners[i]] = operationResponse{status: status}
+			} else {
+				responses[first+i-len(owners)] = operationResponse{status: status}
+			}
+		}
+	})
+	if err != nil {
+		r.restoreInterrupt(waitID)
+	}
+	return responses, err
+}
+
+// encodeWrites returns the writes argument of jobq._write_many, and the index of the operation that
+// each write came from. An update needs two writes if it has both log lines and a cost.
+func encodeWrites(ops []*operation) (list []byte, owners []int) {
+	for i, o := range ops {
+		begin := func(function string) []byte {
+			separator := byte(',')
+			if owners = append(owners, i); list == nil {
+				separator = '['
+			}
+			b := append(append(append(list, separator, '[', '"'), function...), '"', ',')
+			b = append(strconv.AppendInt(b, o.job.ID, 10), ',')
+			return append(strconv.AppendInt(b, o.job.Token, 10), ',')
+		}
+		if o.action != actionUpdate {
+			list = append(append(pgjson.AppendString(begin("_step"), o.text), ','), o.value...)
+			list = append(strconv.AppendBool(append(list, ','), o.action == actionCheckpoint), ']')
+			continue
+		}
+		if len(o.lines) > 0 {
+			list = fmt.Appendf(begin("log"), "%s,%d]", o.linesJSON(), o.seq)
+		}
+		if o.text != "" {
+			list = fmt.Appendf(begin("set_cost"), "%s]", o.text)
+		}
+	}
+	return append(list, ']'), owners
+}
+
+// parseFailedStatuses decodes the result of a compact statement, which is NULL or a JSON array with
+// a [position, status] pair for each status other than ok. It returns the statuses by index.
+func parseFailedStatuses(list []byte) map[int]string {
+	if list == nil {
+		return nil
+	}
 	var pairs []json.RawMessage
 	_ = json.Unmarshal(list, &pairs)
+	statuses := map[int]string{}
 	for _, pair := range pairs {
 		n, status := 0, ""
 		_ = json.Unmarshal(pair, &[]any{&n, &status})
-		responses[n-1] = operationResponse{status: status}
+		statuses[n-1] = status
 	}
+	return statuses
+}
+
+// jobColumns returns the parameters for the job IDs and tokens.
+func jobColumns(ops []*operation) []dbconn.Param {
+	return []dbconn.Param{
+		dbconn.BigintArray(len(ops), func(i int) int64 { return ops[i].job.ID }),
+		dbconn.BigintArray(len(ops), func(i int) int64 { return ops[i].job.Token }),
+	}
+}
+
+func millisecondsParam(d time.Duration) dbconn.Param {
+	return dbconn.Text(strconv.FormatInt(d.Milliseconds(), 10))
 }
 
 // resultsColumn encodes the jobs' results as a JSON array, or as NULL if no job has a result.

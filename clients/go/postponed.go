@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -117,6 +118,13 @@ func (p *postponedOperations) scheduleRetry(key leaseKey) {
 		defer p.mu.Unlock()
 		p.dueLeases = append(p.dueLeases, key)
 		p.workReady.Signal()
+	})
+}
+
+// holdsAny reports whether any of the operations' leases has postponed operations.
+func (p *postponedOperations) holdsAny(ops []*operation) bool {
+	return !p.isEmpty() && slices.ContainsFunc(ops, func(o *operation) bool {
+		return p.byLease[leaseKeyFor(o.job)] != nil
 	})
 }
 

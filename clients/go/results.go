@@ -101,7 +101,7 @@ func (r *resultWriter) run() {
 		lease, isDue := r.postponed.nextDue()
 		r.roundQueuedAt, r.queuedAt = r.queuedAt, time.Time{}
 		r.mu.Unlock()
-		if mustInterrupt && !hasOnlyCompletions(batch) {
+		if mustInterrupt && !isCompact(batch) {
 			r.sendInterrupt()
 		}
 		r.sendAll(batch, autoLockTimeout)
@@ -117,11 +117,6 @@ func (r *resultWriter) run() {
 	}
 }
 
-func hasOnlyCompletions(ops []*operation) bool {
-	return len(ops) > 0 &&
-		!slices.ContainsFunc(ops, func(o *operation) bool { return o.action != actionComplete })
-}
-
 // sendAll groups a batch by action, and sends the groups in action order. lockTimeout may be
 // autoLockTimeout.
 func (r *resultWriter) sendAll(batch []*operation, lockTimeout time.Duration) {
@@ -129,7 +124,12 @@ func (r *resultWriter) sendAll(batch []*operation, lockTimeout time.Duration) {
 	for _, o := range batch {
 		actions[o.action] = append(actions[o.action], o)
 	}
-	for _, ops := range actions {
+	for a := range actionNone {
+		if merged := actions[actionUpdate : actionComplete+1]; a == actionUpdate &&
+			lockTimeout == autoLockTimeout && r.sendTogether(merged) {
+			clear(merged)
+		}
+		ops := actions[a]
 		if len(ops) > 0 && ops[0].action == actionReleaseUnhandled {
 			r.sendUnhandled(ops, lockTimeout)
 		} else if len(ops) > 0 && ops[0].action == actionUpdate {
@@ -138,6 +138,24 @@ func (r *resultWriter) sendAll(batch []*operation, lockTimeout time.Duration) {
 			r.sendBatch(ops, lockTimeout)
 		}
 	}
+}
+
+// sendTogether tries to send the groups with merged actions as one transaction. It returns false if
+// they have yet to be sent.
+func (r *resultWriter) sendTogether(groups [][]*operation) bool {
+	ops := slices.Concat(groups...)
+	if len(ops) == 0 || ops[0].action == ops[len(ops)-1].action ||
+		logBytes(ops) > maxBatchBytes || r.postponed.holdsAny(ops) {
+		return false
+	}
+	toResend, err := r.sendStatement(ops, autoLockTimeout)
+	if err != nil && dbconn.Classify(err) == dbconn.Locked {
+		r.postponed.recordLockConflict()
+	}
+	if len(toResend) > 0 {
+		r.sendBatch(toResend, autoLockTimeout)
+	}
+	return err == nil
 }
 
 // sendUnhandled releases jobs that have no handler. The delay grows by one millisecond per job, so
@@ -188,20 +206,29 @@ func (r *resultWriter) sendBatch(ops []*operation, lockTimeout time.Duration) {
 		ops = r.postponed.filterPostponed(ops)
 	}
 	for len(ops) > 0 {
-		var responses map[int]operationResponse
-		err := r.retryWhileUnavailable(func() (err error) {
-			responses, err = r.execute(ops, r.postponed.lockTimeout(lockTimeout))
-			return err
-		})
-		if err != nil {
-			if err != dbconn.ErrStopped {
-				r.recoverBatch(ops, err, lockTimeout)
-			}
-			return
+		toResend, err := r.sendStatement(ops, lockTimeout)
+		if err != nil && err != dbconn.ErrStopped {
+			r.recoverBatch(ops, err, lockTimeout)
 		}
-		r.leases.markFinishedBySQL(r.conn, responses, func(i int) *jobRun { return ops[i].job })
-		ops = r.handleResponses(ops, responses)
+		ops = toResend
 	}
+}
+
+// sendStatement executes operations and processes their responses, unless the server rejects the
+// statement or the worker exits. It returns the operations to resend immediately.
+func (r *resultWriter) sendStatement(
+	ops []*operation, lockTimeout time.Duration,
+) (toResend []*operation, err error) {
+	var responses map[int]operationResponse
+	err = r.retryWhileUnavailable(func() (err error) {
+		responses, err = r.execute(ops, r.postponed.lockTimeout(lockTimeout))
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	r.leases.markFinishedBySQL(r.conn, responses, func(i int) *jobRun { return ops[i].job })
+	return r.handleResponses(ops, responses), nil
 }
 
 // retryWhileUnavailable calls send until it succeeds or the server rejects it. It returns
@@ -320,7 +347,7 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 	case o.reply != nil:
 		o.reply <- resp
 		return
-	case o.action <= actionProgress:
+	case o.action == actionUpdate || o.action == actionProgress:
 		o.job.updates.confirm(o)
 		return
 	case o.action == actionCoolDown:

@@ -74,15 +74,22 @@ func (r *resultWriter) sendUpdates(j *jobRun, withProgress bool) {
 // needs several times its own size in memory.
 func (r *resultWriter) sendUpdateBatches(ops []*operation, wait time.Duration) {
 	first, size := 0, 0
-	for i, o := range ops {
-		for _, line := range o.lines {
-			size += len(line)
-		}
+	for i := range ops {
+		size += logBytes(ops[i : i+1])
 		if size >= maxBatchBytes || i == len(ops)-1 {
 			r.sendBatch(ops[first:i+1], wait)
 			first, size = i+1, 0
 		}
 	}
+}
+
+func logBytes(ops []*operation) (size int) {
+	for _, o := range ops {
+		for _, line := range o.lines {
+			size += len(line)
+		}
+	}
+	return size
 }
 
 // recoverUpdate bisects a rejected update to isolate the bad log line or cost.

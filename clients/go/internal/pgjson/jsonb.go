@@ -34,7 +34,7 @@ func appendJSONB(out []byte, value any) []byte {
 	case map[string]any:
 		out = append(out, '{')
 		for _, key := range slices.SortedFunc(maps.Keys(value), compareKeys) {
-			out = appendString(append(out, separator...), key)
+			out = AppendString(append(out, separator...), key)
 			out, separator = appendJSONB(append(out, ": "...), value[key]), ", "
 		}
 		return append(out, '}')
@@ -45,7 +45,7 @@ func appendJSONB(out []byte, value any) []byte {
 		}
 		return append(out, ']')
 	case string:
-		return appendString(out, value)
+		return AppendString(out, value)
 	case json.Number:
 		return append(out, asNumeric(string(value))...)
 	case bool:
@@ -56,7 +56,8 @@ func appendJSONB(out []byte, value any) []byte {
 
 func compareKeys(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) }
 
-func appendString(out []byte, text string) []byte {
+// AppendString appends text as a JSON string. Unlike json.Marshal, it keeps invalid UTF-8.
+func AppendString(out []byte, text string) []byte {
 	out = append(out, '"')
 	for _, c := range []byte(text) {
 		if c >= ' ' && c != '"' && c != '\\' {

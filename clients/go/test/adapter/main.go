@@ -507,6 +507,8 @@ func execute(c command) (result any, err error) {
 			result = stringsOf(ids)
 			return err
 		}
+	case "enqueue_each":
+		return enqueueEach(kind, c.Payloads), nil
 	case "batch":
 		do = func(db jobq.DB) error {
 			batch, err := kind.OpenBatch(ctx, db, c.Payload,
@@ -687,6 +689,7 @@ func main() {
 	config, err := pgxpool.ParseConfig(url)
 	must(err)
 	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
+	config.MaxConns = 4
 	pool, err = pgxpool.NewWithConfig(ctx, config)
 	must(err)
 	opened, err = drivers.Open(url, pgx.QueryExecModeExec)
