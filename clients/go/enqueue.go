@@ -123,18 +123,22 @@ func (d Definition[T]) sendJobs(
 // server. If that returns NULL, the queue is missing, so enqueue creates it and retries.
 func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) (int64, error) {
 	jobOptions := a.encodeJobOptions(job.Headers)
-	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)",
-		[]any{queue, string(job.Payload), jobOptions["name"]}
+	encoded := encodedJob{queue: queue, payload: string(job.Payload), name: a.args["name"].value}
 	if delete(jobOptions, "name"); len(jobOptions) > 0 {
 		text, err := pgjson.Encode("", jobOptions)
 		if err != nil {
 			return 0, fmt.Errorf("jobq: the headers are not JSON-serializable: %w", err)
 		}
-		query, values = "SELECT jobq._enqueue($1, $2, $3, $4)", append(values, string(text))
+		encoded.options = string(text)
+	}
+	insert := enqueueShared
+	// These options can make the job wait for another transaction's locks.
+	if jobOptions["unique_key"] != nil || jobOptions["after"] != nil || jobOptions["batch"] != nil {
+		insert = insertJob
 	}
 	for {
-		var id *string
-		if err := db.QueryRow(ctx, query, values...).Scan(&id); err != nil {
+		id, err := insert(ctx, db, encoded)
+		if err != nil {
 			return 0, errtext.WithHint(err)
 		}
 		if id != nil {

@@ -3,6 +3,8 @@ package jobq
 import (
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"jobq/internal/dbconn"
 )
 
@@ -55,4 +57,12 @@ func IsWaiting(j *Job) bool {
 func OnHandlerGoroutine() bool {
 	_, found := inspectStack()
 	return found
+}
+
+// PendingEnqueues returns how many enqueues are waiting for a sender. The queue must have one.
+func PendingEnqueues(pool *pgxpool.Pool, queue string) int {
+	shared := sharedPoolFor(pool)
+	shared.mu.Lock()
+	defer shared.mu.Unlock()
+	return shared.lanes[queue].pending.Len()
 }
