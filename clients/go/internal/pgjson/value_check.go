@@ -87,6 +87,9 @@ func (c *valueCheck) visit(v reflect.Value, depth int) *valueProblem {
 }
 
 func (c *valueCheck) visitMap(v reflect.Value, depth int) *valueProblem {
+	if v.Type() == reflect.TypeFor[map[string]any]() && v.CanInterface() {
+		return c.visitObject(v.Interface().(map[string]any), depth)
+	}
 	for entries := v.MapRange(); entries.Next(); {
 		key := entries.Key()
 		if problem := c.visit(key, depth+1); problem != nil {
@@ -94,6 +97,19 @@ func (c *valueCheck) visitMap(v reflect.Value, depth int) *valueProblem {
 		}
 		if problem := c.visit(entries.Value(), depth+1); problem != nil {
 			return problem.in(fmt.Sprint(".", key))
+		}
+	}
+	return nil
+}
+
+// visitObject is visitMap for the usual type. Reflection would allocate twice for each entry.
+func (c *valueCheck) visitObject(members map[string]any, depth int) *valueProblem {
+	for key, member := range members {
+		if reason := unstorableReason(key); reason != "" {
+			return &valueProblem{reason: "has a key that " + reason}
+		}
+		if problem := c.visit(reflect.ValueOf(member), depth+1); problem != nil {
+			return problem.in("." + key)
 		}
 	}
 	return nil
