@@ -83,6 +83,9 @@ class Link:
         if kind in (b"B", b"Q"):
             name = rest.partition(b"\0")[0]
             self.statement = first.lower() if kind == b"Q" else self.prepared.get(name, b"")
+            if b"_write_many" in self.statement:  # let scenarios match the calls that it makes
+                calls = set(re.findall(rb'\["(log|_step)",', message))
+                self.statement += b"".join(b"/* jobq.%s() */" % call for call in calls)
             if b"dequeue" in self.statement or b"jobq._wait(" in self.statement:
                 self.purpose = "claims"
             elif re.search(b"complete_many|fail_many|_write_many", self.statement):
