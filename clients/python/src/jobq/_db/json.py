@@ -26,15 +26,15 @@ def as_stored(value: Any) -> Any:
     """
     kind = type(value)
     if kind is dict:
-        return {key: as_stored(value[key]) for key in sorted(value, key=_key_order)}
+        size = len if "".join(value).isascii() else _size_in_bytes
+        return {key: as_stored(value[key]) for key in sorted(sorted(value), key=size)}
     if kind is list:
         return list(map(as_stored, value))
     return float(value) + 0.0 if kind is float or kind is Decimal else value
 
 
-def _key_order(key: str) -> tuple[int, bytes]:
-    encoded = key.encode(errors="surrogatepass")
-    return len(encoded), encoded
+def _size_in_bytes(key: str) -> int:
+    return len(key.encode(errors="surrogatepass"))
 
 
 def pack(value: Any, dumps: Callable[[Any], str] = json.dumps) -> Any:

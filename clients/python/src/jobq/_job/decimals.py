@@ -35,6 +35,15 @@ def restore_digits(value: Any, exact: Any) -> Any:
     return exact if is_same else value
 
 
+def _has_fraction(value: Any) -> bool:
+    """Whether there is any number to quote. pydantic itself writes a Decimal as a string."""
+    if isinstance(value, dict):
+        return any(map(_has_fraction, value.values()))
+    if isinstance(value, list):
+        return any(map(_has_fraction, value))
+    return isinstance(value, (float, Decimal))
+
+
 def _all_schemas(node: Any) -> Iterator[Schema]:
     if isinstance(node, dict):
         if isinstance(node.get("type"), str):
@@ -56,7 +65,7 @@ class DecimalFields:
 
     def quote(self, value: Any) -> Any:
         """Copies parsed JSON, with strings in place of the numbers for Decimal fields."""
-        return self._quote(value, [self._root]) if self.exist else value
+        return self._quote(value, [self._root]) if self.exist and _has_fraction(value) else value
 
     def _quote(self, value: Any, schemas: list[Schema]) -> Any:
         if not (schemas and isinstance(value, dict | list | float | Decimal)):

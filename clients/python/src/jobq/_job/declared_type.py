@@ -15,6 +15,7 @@ from .decimals import DecimalFields
 from .validation_errors import validate_privately
 
 _DUMP_OPTIONS: dict[str, Any] = {"by_alias": True, "round_trip": True, "warnings": False}
+_SCALAR_TYPES = frozenset((str, int, float, bool, type(None)))
 _encode = json.JSONEncoder(default=float).encode  # a Decimal here stands for a JSON number
 
 
@@ -82,7 +83,7 @@ def _fields(value: Any) -> dict[str, Any] | None:
 
 def _find_change(sent: Any, received: Any, path: str, mode: Mode) -> str | None:
     """Describes the first difference between a value and its restored copy, if there is one."""
-    if sent is received:
+    if sent is received or (type(sent) in _SCALAR_TYPES and sent == received):
         return None
     if type(sent) is tuple and type(received) is list and mode is Mode.STEP:
         sent = list(sent)
@@ -92,7 +93,11 @@ def _find_change(sent: Any, received: Any, path: str, mode: Mode) -> str | None:
             return f"{path} would come back with different keys"
         if isinstance(received, collections.OrderedDict) and list(sent) != list(received):
             return f"{path} would come back in a different order"
-        pairs = [(member_path(path, key), item, received[key]) for key, item in sent.items()]
+        pairs = [
+            (member_path(path, key), item, received[key])
+            for key, item in sent.items()
+            if not (type(item) in _SCALAR_TYPES and item == received[key])  # paths are costly
+        ]
     elif is_same_type and isinstance(sent, list | tuple) and len(sent) == len(received):
         pairs = [(f"{path}[{n}]", item, received[n]) for n, item in enumerate(sent)]
     elif is_same_type and (fields := _fields(sent)) is not None:
@@ -102,7 +107,10 @@ def _find_change(sent: Any, received: Any, path: str, mode: Mode) -> str | None:
     else:
         change = "with a different value" if is_same_type else f"as {type(received).__name__}"
         return f"{path} has type {type(sent).__name__}, and would come back {change}"
-    return next(filter(None, (_find_change(a, b, where, mode) for where, a, b in pairs)), None)
+    for where, item, copy in pairs:
+        if (found := _find_change(item, copy, where, mode)) is not None:
+            return found
+    return None
 
 
 def _is_same_time(sent: Any, received: Any) -> bool:
