@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import re
 
 import psycopg
+import pytest
 from conftest import working
 
 import jobq
@@ -26,6 +28,40 @@ def test_batches_reuse_one_plan_across_lock_timeouts(db, queue):
         plans = connection.query("SELECT generic_plans FROM pg_prepared_statements")
     db.execute("SELECT jobq.complete(%s, %s)", [job, token])
     assert plans == [("5",)]  # PostgreSQL always tries five custom plans first
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_a_round_is_one_statement_unless_a_write_is_rejected(
+    db, queue, jobs, monkeypatch, is_rejected
+):
+    db.execute("SELECT jobq.enqueue_many(%s, '[1, 2, 3]')", [queue])
+    sql = "SELECT job_id, token::text FROM jobq.dequeue(%s, 3) ORDER BY 1"
+    a, b, c = (JobRun(job, token, None, queue, None) for job, token in db.execute(sql, [queue]))
+    db.execute("SELECT jobq.cancel(%s)", [b.id])
+    writer, sent = ResultWriter(""), []
+    query = writer.connection.query
+
+    def record(sql, *values, **options):
+        sent.append(re.findall(r"jobq\.(\w+)\(", sql)[-1])
+        return query(sql, *values, **options)
+
+    monkeypatch.setattr(writer.connection, "query", record)
+    a.writer = writer
+    a.buffer_update(['"line"'], cost=2)
+    writer.call(a, Action.COMPLETE, "7")
+    step = writer.call(b, Action.STEP, 'a "name"', "null")
+    checkpoint = writer.call(c, Action.CHECKPOINT, '"\\u0000"' if is_rejected else "1")
+    writer.call(c, Action.READ_CLAIMED_JOB)
+    with contextlib.closing(writer.connection):
+        writer._send_round()
+    for run in b, c:
+        db.execute("SELECT jobq.complete(%s, %s)", [run.id, run.token])
+
+    assert sent[:2] == ["job", "_write_many"]
+    assert (len(sent) > 2) == is_rejected
+    assert step.result(0)[0][1] == "cancel"
+    assert (checkpoint.exception(0) is not None) == is_rejected
+    assert jobs.column("result")[0] == 7
 
 
 def test_tx_step_is_one_statement_and_bypasses_the_result_writer(db, queue, jobs, monkeypatch):

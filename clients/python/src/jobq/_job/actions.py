@@ -21,6 +21,8 @@ class Action(enum.IntEnum):
     outcomes, because they also release the remaining jobs in a group lease.
     """
 
+    # Like READ_JOB, for a job that has just been claimed. It need not wait for others' commits.
+    READ_CLAIMED_JOB = enum.auto()
     PROGRESS = enum.auto()  # value
     START_STEP = enum.auto()  # name, this run's starts, max_attempts
     SPAWN = enum.auto()  # step name, child jobs, the child jobs' queue
@@ -65,6 +67,12 @@ def _unnest_sql(**columns: str) -> str:
     )
     return f"unnest({', '.join(arrays)}) WITH ORDINALITY x ({', '.join(columns)}, n)"
 
+
+_READ_JOB_SQL = f"""SELECT n::text, NULL, to_json(j)::text
+    FROM {_unnest_sql()}, LATERAL (
+        SELECT job_id, queue, name, state, priority, headers, worker, failures, result,
+            enqueued_at, started_at, finished_at
+        FROM jobq.job(job)) j"""
 
 # Each statement returns (position, status, payload) rows. It may omit the row for an outcome that
 # needs no further handling.
@@ -125,11 +133,8 @@ _ACTION_STATEMENTS = {
         FROM jobq.release_many($1, $2, ($3::interval[])[cardinality($3::interval[])],
             no_handler => true) WITH ORDINALITY r (job_id, status, n)
         WHERE status <> 'ok'""",
-    Action.READ_JOB: f"""SELECT n::text, NULL, to_json(j)::text
-        FROM {_unnest_sql()}, LATERAL (
-            SELECT job_id, queue, name, state, priority, headers, worker, failures, result,
-                enqueued_at, started_at, finished_at
-            FROM jobq.job(job)) j""",
+    Action.READ_CLAIMED_JOB: _READ_JOB_SQL,
+    Action.READ_JOB: _READ_JOB_SQL,
     Action.RESULT_FITS: f"""SELECT n::text, jobq._result_fits(queue, result)::text, NULL
         FROM {_unnest_sql(queue="text", result="jsonb")}""",
 }

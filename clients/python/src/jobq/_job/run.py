@@ -66,7 +66,7 @@ class BulkHandler(NamedTuple):
 
 
 class JobLookup(NamedTuple):
-    """A queued Action.READ_JOB request."""
+    """A queued request for a job's state."""
 
     reply: concurrent.futures.Future[Rows]
     queued_at: float
@@ -561,9 +561,9 @@ class JobRun(Lifecycle):
         self.raise_if_over()
         raise AssertionError("unreachable")
 
-    def look_up(self) -> JobLookup:
-        """Requests the job's state without blocking. The lookup runs after earlier operations."""
-        return JobLookup(self.writer.call(self, Action.READ_JOB), time.monotonic())
+    def look_up(self, action: Action = Action.READ_JOB) -> JobLookup:
+        """Requests the job's state without blocking. READ_JOB runs after earlier operations."""
+        return JobLookup(self.writer.call(self, action), time.monotonic())
 
     def buffer_update(
         self, lines: Sequence[str] = (), cost: int | None = None, progress: str | None = None

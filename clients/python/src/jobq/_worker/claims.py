@@ -25,6 +25,7 @@ from .._db import dequeue
 from .._db.connection import Connection, ConnectionLost
 from .._db.dequeue import CLAIM_WAIT, IDLE_WAIT, ClaimRow
 from .._db.url import Url
+from .._job.actions import Action
 from .._job.outcomes import RELEASE_UNHANDLED, Release
 from .._job.run import JobRun
 from .._log_buffer import buffered_log
@@ -524,7 +525,7 @@ class Claimer(threading.Thread):
             if not run.has_predecessor:
                 heads.append(run)
             if definition is not None and definition.prefetches_job_info:
-                run.prefetched_lookup = run.look_up()
+                run.prefetched_lookup = run.look_up(Action.READ_CLAIMED_JOB)
             self._slots.claimed.add(run)
         if claimed:
             interval = min(self._heartbeat_interval, shortest_lease / 3)
