@@ -84,7 +84,7 @@ func JoinWithin(maxBytes int, parts ...string) string {
 		order[i], parts[i] = i, strings.ReplaceAll(strings.ToValidUTF8(part, "?"), "\x00", `\x00`)
 	}
 	slices.SortFunc(order, func(a, b int) int { return len(parts[a]) - len(parts[b]) })
-	bytesLeft := maxBytes
+	bytesLeft := maxBytes - (len(parts) - 1) // for the newlines
 	for done, i := range order {
 		if share := bytesLeft / (len(parts) - done); len(parts[i]) > share {
 			half := (share - len(marker)) / 2
