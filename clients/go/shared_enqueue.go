@@ -77,7 +77,7 @@ func insertJobs(ctx context.Context, conn *pgxpool.Conn, calls []*enqueueCall) (
 
 // enqueueShared is like insertJob, but may share the statement with other calls.
 func enqueueShared(ctx context.Context, db DB, job encodedJob) (*string, error) {
-	// With the simple protocol, a NUL would fail the whole statement with no telling SQLSTATE.
+	// With the simple protocol, a NUL would fail the statement without proving a rollback.
 	if pool, ok := db.(*pgxpool.Pool); ok &&
 		!strings.Contains(job.payload, "\x00") && !strings.Contains(job.name, "\x00") {
 		if shared := sharedPoolFor(pool); shared.canShare {
@@ -104,6 +104,7 @@ func sharedPoolFor(pool *pgxpool.Pool) *sharedPool {
 	shared, found := sharedPools.Load(key)
 	if !found {
 		config := pool.Config()
+		//nolint:staticcheck // BeforeAcquire is deprecated, but pgx still calls it
 		hasHook := config.PrepareConn != nil || config.BeforeAcquire != nil
 		shared, found = sharedPools.LoadOrStore(key, &sharedPool{
 			canShare: !hasHook && config.MaxConns > 1,
