@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import enum
 import re
 
 import psycopg
@@ -107,3 +108,19 @@ def test_large_payloads_are_parsed_lazily(db, queue, jobs, monkeypatch):
         assert jobs.states() == ["completed"] * 3
     assert jobs.column("result") == payloads
     assert type(claimed[0][3]) is dequeue.RawPayload
+
+
+def test_step_named_by_a_string_enum_runs_once(db, queue, jobs):
+    stage, calls = enum.Enum("Stage", {"PAY": "pay", "SHIP": "ship"}, type=str), []
+
+    @jobq.job(queue=queue)
+    def order(payload, job):
+        job.step(stage.PAY, lambda: calls.append("pay"))
+        job.log("this line shares a statement with the next step")
+        job.step(stage.SHIP, lambda: calls.append("ship"))
+        job.suspend("pause", "1 ms")
+
+    order.enqueue(db, None)
+    with working(order):
+        assert jobs.states() == ["completed"]
+    assert calls == ["pay", "ship"]

@@ -54,7 +54,9 @@ def timestamp(value: object, name: str) -> str:
 
 def array_literal(values: Iterable[object]) -> str:
     """Formats a PostgreSQL array literal, mapping None to NULL."""
-    return "{" + ",".join("NULL" if v is None else _quote_element(str(v)) for v in values) + "}"
+    # str() would turn a member of a string enum into its name.
+    texts = (v if v is None or isinstance(v, str) else str(v) for v in values)
+    return "{" + ",".join("NULL" if text is None else _quote_element(text) for text in texts) + "}"
 
 
 def _quote_element(text: str) -> str:

@@ -79,7 +79,7 @@ def _encode_write(operation: Operation) -> str:
     if operation.action is Action.CHECKPOINT:
         return f'["_step",{job},"{CHECKPOINT_STEP}",{operation.values[0]},true]'
     name, result = operation.values
-    return f'["_step",{job},{_text.to_json(str(name))},{result},false]'
+    return f'["_step",{job},{_text.to_json(name)},{result},false]'
 
 
 def _send_compact(
