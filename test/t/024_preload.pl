@@ -185,7 +185,8 @@ sub megabytes
 }
 my $needed = megabytes('jobq') - megabytes('');
 my ($said) =
-  slurp_file("$FindBin::RealBin/../../doc/operations/sizing-and-retention.md") =~ /needs about (\d+) MB/;
+  slurp_file("$FindBin::RealBin/../../doc/operations/sizing-and-retention.md") =~
+  /needs about (\d+) MB/;
 cmp_ok(abs($said - $needed),
 	'<=', 2, "the shared memory size in the manual ($said MB) is close to the actual $needed MB");
 done_testing();
