@@ -20,7 +20,7 @@ from run import adapter_of
 from servers import Database, Server
 
 PLACES = "payload", "step", "child", "result", "checkpoint", "signal", "header"
-TIMEOUT = 300 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))  # seconds
+TIMEOUT = 900 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))  # seconds, including a Go build
 
 
 def read_table(library):

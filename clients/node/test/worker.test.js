@@ -621,7 +621,7 @@ test('operation batches share a generic plan regardless of size and lock timeout
 	const connection = new Connection(url, 'results', { write() {} });
 	t.after(() => connection.close());
 	const query = (text, values = []) => connection.query(text, values, 60000);
-	const operation = { action: 'discardedChild', run: { id: '1', token: '1' } };
+	const operation = { action: 'release', run: { id: '1', token: '1' }, delay: '0' };
 	for (let size = 1; size <= 8; size++) {
 		await sendBatch(query, Array(size).fill(operation), size * 1000);
 	}

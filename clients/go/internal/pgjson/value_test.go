@@ -3,6 +3,7 @@ package pgjson
 import (
 	"encoding/json"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -61,8 +62,10 @@ func TestCheckOfLargeIDsIsLinear(t *testing.T) {
 	for i := range ids {
 		ids[i] = 1541815603606036480 + int64(i)*4194305
 	}
-	start := time.Now()
-	if _, err := EncodePayload(ids); err != nil || time.Since(start) > 30*time.Second {
-		t.Errorf("EncodePayload() = %v after %v", err, time.Since(start))
+	_, err := EncodePayload(ids)
+	var usage syscall.Rusage // unlike the elapsed time, this doesn't depend on the machine's load
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage)
+	if err != nil || usage.Utime.Sec > 30 {
+		t.Errorf("EncodePayload() = %v after %d s of CPU time", err, usage.Utime.Sec)
 	}
 }
