@@ -94,7 +94,9 @@ test('closing the pool waits for earlier enqueues, and refuses later ones', asyn
 test('an enqueue does not wait behind statements that hang', async (t) => {
 	let hung = 0;
 	let resolve;
-	const released = new Promise((done) => (resolve = done));
+	const released = new Promise((done) => {
+		resolve = done;
+	});
 	class Hanging extends Client {
 		query(...args) {
 			return hung++ < 2 ? released.then(() => super.query(...args)) : super.query(...args);

@@ -5,7 +5,8 @@
 // queue's senders starts. clients/shared-enqueues.md gives the reasons for the rules.
 
 import { Pool, type PoolClient } from 'pg';
-import { clearTimeout, setImmediate, setTimeout } from 'timers';
+import { clearTimeout, setTimeout } from 'timers';
+import { setImmediate } from 'timers/promises';
 import { inBaseContext } from '../db/async-context';
 import { arrayLiteral, queryRows, sqlstate, type Connection, type SqlValue } from '../db/database';
 import type { Resolvers } from '../db/types';
@@ -130,7 +131,7 @@ class Lane {
 			if (!isRolledBack) client = release(client, true);
 		}
 		// The callers that we have just answered often enqueue again, and can then stay together.
-		if (batch.length > 1) await new Promise((resolve) => setImmediate(resolve));
+		if (batch.length > 1) await setImmediate();
 		inBaseContext(() => this.#continue(client));
 	}
 
@@ -171,5 +172,7 @@ export function enqueueShared(pool: Pool, job: NewJob): Promise<SqlValue> {
 	const lanes = lanesByPool.get(pool) ?? new Map<string, Lane>();
 	const lane = lanes.get(queue) ?? new Lane(pool, () => lanes.delete(queue));
 	lanesByPool.set(pool, lanes.set(queue, lane));
-	return new Promise((resolve, reject) => lane.add({ job, resolve, reject }));
+	return new Promise((resolve, reject) => {
+		lane.add({ job, resolve, reject });
+	});
 }

@@ -64,7 +64,7 @@ export class Failures {
 		(this.#calls ??= []).push({ step: null, error, caller, mayRepeat: false });
 	}
 
-	// Forgets a step's error if the handler may retry that step at once, and returns whether it may.
+	// Forgets a step's error if the handler may retry it at once, and returns whether it may.
 	retryStep(name: string): boolean {
 		return this.#forget(({ step, mayRepeat }) => step === name && mayRepeat);
 	}

@@ -36,8 +36,8 @@ export function checkOutsideLimitedStep(run: Lifecycle): void {
 	const scope = enclosingScopes(run.scopes.current).find((each) => each.hasOwnAttempts);
 	if (scope === undefined) return;
 	run.failures.failFatally(
-		`step "${scope.step}" has maxAttempts, so it cannot wait, start child jobs or continue as ` +
-			'new: do that outside the step',
+		`step "${scope.step}" has maxAttempts, so it cannot wait, start child jobs or continue ` +
+			'as new: do that outside the step',
 	);
 }
 
