@@ -19,6 +19,7 @@
 #include "base/errcodes.h"
 #include "base/json_size.h"
 #include "base/json_text.h"
+#include "base/minmax.h"
 #include "base/utf8.h"
 
 /* Longest escape sequence for a single byte, as in \u0001. */
@@ -182,7 +183,8 @@ json_size_upper_bound(const Jsonb *json)
 
 	StaticAssertStmt(JSON_LARGE_BYTES <= JOBQ_MAX_JSON_DEPTH * 8, "a deep value must be large");
 	if (stored_size >= JSON_LARGE_BYTES)
-		return Min(Max(stored_size, container_text_length(&json->root, 1)), PG_INT32_MAX);
+		return min_int64(max_int64(stored_size, container_text_length(&json->root, 1)),
+						 PG_INT32_MAX);
 	return stored_size * MAX_ESCAPE_LENGTH + sum_numeric_text_lengths(&json->root);
 }
 

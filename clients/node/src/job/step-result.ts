@@ -3,7 +3,6 @@
 
 import { sqlstate } from '../db/database';
 import { UnstorableValue, messageOf, serializeValue } from '../db/storable';
-import type { Lifecycle } from './lifecycle';
 import { WorkflowError } from './outcomes';
 
 // Why a result cannot be stored. Unlike the error, the reason never includes the result's contents.
@@ -13,6 +12,11 @@ export interface Refusal {
 }
 
 export type SerializedResult = { text: string } | Refusal;
+
+// The part of a Lifecycle that we need.
+interface Run {
+	failures: { fatalError: Error | null };
+}
 
 const RESULT_ADVICE =
 	'Return plain JSON values, or return nothing, as in async () => { await work(); }';
@@ -41,7 +45,7 @@ export function unserializableValue(error: unknown): object {
 }
 
 // Records a fatal error, so that the job fails even if the handler catches it.
-function recordFatalError(run: Lifecycle, name: string, reason: string, cause?: unknown): Error {
+function recordFatalError(run: Run, name: string, reason: string, cause?: unknown): Error {
 	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
 	return (run.failures.fatalError ??= new WorkflowError(
 		`${text}: ${reason}`,
@@ -51,7 +55,7 @@ function recordFatalError(run: Lifecycle, name: string, reason: string, cause?: 
 
 // Calls store() with the result's JSON text, and returns that text.
 export async function storeStep(
-	run: Lifecycle,
+	run: Run,
 	name: string,
 	result: SerializedResult,
 	store: (text: string) => unknown,
