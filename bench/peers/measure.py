@@ -81,7 +81,7 @@ def main():
         sys.exit(
             "error: nothing to measure; check PARTS, LANGUAGES, WORKLOADS and the peers' names"
         )
-    if any(step.part == "cloud" for step, _ in steps):
+    if any(step.part in plan.CLOUD_PARTS for step, _ in steps):
         servers.add_network_delay()
         results["round_trips"] = servers.round_trips()
     start = time.monotonic()

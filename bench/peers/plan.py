@@ -21,6 +21,7 @@ NOOP_PARTS = {
     "snapshot": noop.part_snapshot,
     "slow": noop.part_slow,
 }
+CLOUD_PARTS = ("cloud", "requests", "burst")  # these need Toxiproxy
 Step = collections.namedtuple("Step", "part name function peer")
 
 
@@ -42,7 +43,7 @@ def select(language):
 
 
 def part_steps(part, peers):
-    if part in ("cloud", "requests", "burst") and not (PEERS_DIR / "toxiproxy.done").exists():
+    if part in CLOUD_PARTS and not (PEERS_DIR / "toxiproxy.done").exists():
         return []
     if part in NOOP_PARTS:
         return [Step(part, part, NOOP_PARTS[part], peer) for peer in peers if part in peer.tests]
