@@ -22,6 +22,9 @@ import (
 //
 // It returns the job ID. For a duplicate unique key, this is the existing job's ID, or 0 with
 // [ConflictSkip]. If a job with another name holds the key, the call fails with SQLSTATE 22023.
+//
+// If ctx ends after the job has been sent, it may still be enqueued, even if it was waiting for a
+// lock. Use a unique key to make a retry safe.
 func (d Definition[T]) Enqueue(
 	ctx context.Context, db DB, payload T, options ...EnqueueOption,
 ) (id int64, err error) {
@@ -123,7 +126,10 @@ func (d Definition[T]) sendJobs(
 // server. If that returns NULL, the queue is missing, so enqueue creates it and retries.
 func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) (int64, error) {
 	jobOptions := a.encodeJobOptions(job.Headers)
-	encoded := encodedJob{queue: queue, payload: string(job.Payload), name: a.args["name"].value}
+	encoded := encodedJob{
+		laneKey: laneKey{queue: queue, inGroup: jobOptions["group_key"] != nil},
+		payload: string(job.Payload), name: a.args["name"].value,
+	}
 	if delete(jobOptions, "name"); len(jobOptions) > 0 {
 		text, err := pgjson.Encode("", jobOptions)
 		if err != nil {

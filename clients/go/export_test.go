@@ -64,5 +64,13 @@ func PendingEnqueues(pool *pgxpool.Pool, queue string) int {
 	shared := sharedPoolFor(pool)
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
-	return shared.lanes[queue].pending.Len()
+	return shared.lanes[laneKey{queue: queue}].pending.Len()
+}
+
+// EnqueueLanes returns how many of a pool's lanes have a sender.
+func EnqueueLanes(pool *pgxpool.Pool) int {
+	shared := sharedPoolFor(pool)
+	shared.mu.Lock()
+	defer shared.mu.Unlock()
+	return len(shared.lanes)
 }

@@ -39,11 +39,20 @@ const sharedSQL = `SELECT jobq._enqueue($1, payload, nullif(name, ''), nullif(op
 		job (payload, name, options)`
 
 // rolledBack matches the SQLSTATEs that prove that a statement was rolled back, and that may be due
-// to one of its jobs.
-var rolledBack = regexp.MustCompile("^(0A|22|23|40001|40P01|42|54|55P03|57014|JQ|P0)")
+// to one of its jobs. A cancellation (57014) proves nothing, as it can be reported after a commit.
+var rolledBack = regexp.MustCompile("^(0A|22|23|40001|40P01|42|54|55P03|JQ|P0)")
 
 // encodedJob holds the arguments of jobq._enqueue. An empty name or options stands for NULL.
-type encodedJob struct{ queue, payload, name, options string }
+type encodedJob struct {
+	laneKey
+	payload, name, options string
+}
+
+// laneKey determines which jobs may share a statement. Jobs in groups take more locks at commit.
+type laneKey struct {
+	queue   string
+	inGroup bool
+}
 
 // insertJob enqueues one job with a statement of its own, and returns what jobq._enqueue returns.
 func insertJob(ctx context.Context, db DB, job encodedJob) (id *string, err error) {
@@ -93,8 +102,8 @@ type sharedPool struct {
 	canShare bool // cached, because Pool.Config makes a deep copy
 	maxConns int
 
-	mu    sync.Mutex       // also protects the lanes and their calls
-	lanes map[string]*lane // the queues that have a sender
+	mu    sync.Mutex        // also protects the lanes and their calls
+	lanes map[laneKey]*lane // the lanes that have a sender
 }
 
 var sharedPools sync.Map // maps a weak.Pointer[pgxpool.Pool] to its *sharedPool
@@ -108,7 +117,7 @@ func sharedPoolFor(pool *pgxpool.Pool) *sharedPool {
 		hasHook := config.PrepareConn != nil || config.BeforeAcquire != nil
 		shared, found = sharedPools.LoadOrStore(key, &sharedPool{
 			canShare: !hasHook && config.MaxConns > 1,
-			maxConns: int(config.MaxConns), lanes: map[string]*lane{},
+			maxConns: int(config.MaxConns), lanes: map[laneKey]*lane{},
 		})
 		if !found {
 			runtime.AddCleanup(pool, sharedPools.Delete, any(key))
@@ -121,10 +130,10 @@ func (s *sharedPool) enqueue(
 	ctx context.Context, pool *pgxpool.Pool, job encodedJob,
 ) (*string, error) {
 	s.mu.Lock()
-	l := s.lanes[job.queue]
+	l := s.lanes[job.laneKey]
 	if l == nil {
-		l = &lane{sharedPool: s, pool: pool, queue: job.queue}
-		s.lanes[job.queue] = l
+		l = &lane{sharedPool: s, pool: pool, key: job.laneKey}
+		s.lanes[job.laneKey] = l
 	}
 	if l.senders < usualSenders || mayBeClosed(pool.Stat()) {
 		l.senders++
@@ -171,11 +180,11 @@ type sharedStatement struct {
 	cancel  context.CancelFunc
 }
 
-// lane holds the calls for one queue on one pool.
+// lane holds the calls that may share a statement.
 type lane struct {
 	*sharedPool
-	pool  *pgxpool.Pool
-	queue string
+	pool *pgxpool.Pool
+	key  laneKey
 
 	senders   int
 	callCount int64
@@ -257,7 +266,7 @@ func (l *lane) continueOrExit() context.Context {
 	defer l.mu.Unlock()
 	if l.whilePending == nil {
 		if l.senders--; l.senders == 0 {
-			delete(l.lanes, l.queue)
+			delete(l.lanes, l.key)
 		}
 	}
 	return l.whilePending

@@ -202,6 +202,33 @@ func TestEnqueueDoesNotWaitBehindHangingStatements(t *testing.T) {
 	first()
 }
 
+func TestGroupedEnqueuesDoNotShareWithOthers(t *testing.T) {
+	s := newEnqueueSpy(t, 2, nil)
+	first := s.hang(t)
+	others := s.pend(t, ctx, "a", "b")
+	var grouped sync.WaitGroup
+	grouped.Go(func() { must(s.kind.Enqueue(ctx, s.Pool, "c", jobq.GroupKey("g"))) })
+	until(t, "a second lane", func() bool { return jobq.EnqueueLanes(s.Pool) == 2 })
+	close(s.resume)
+	grouped.Wait()
+	equal(t, "successes", countErrors(append(first(), others()...), nil), 4)
+	equal(t, "largest statement", slices.Max(s.sizes), 2)
+}
+
+func TestCancelledSharedStatementIsNotSentAgain(t *testing.T) {
+	s := newEnqueueSpy(t, 2, func(config *pgxpool.Config) {
+		config.ConnConfig.RuntimeParams["statement_timeout"] = "100"
+	})
+	tx := must(pool.Begin(ctx))
+	must(tx.Exec(ctx, "LOCK jobq_internal.job IN SHARE MODE"))
+	first := s.hang(t)
+	others := s.pend(t, ctx, "a", "b", "c")
+	close(s.resume)
+	equal(t, "successes", countErrors(append(first(), others()...), nil), 0)
+	check(tx.Rollback(ctx))
+	equal(t, "statement sizes", s.sizes, "[1 1 3]")
+}
+
 func TestStreamOfEnqueuesYieldsToQueriesAndClose(t *testing.T) {
 	for _, size := range []int32{2, 20} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {

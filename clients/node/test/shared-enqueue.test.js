@@ -54,8 +54,8 @@ test('concurrent enqueues share statements outside their contexts, and get their
 
 test('a statement has at most 1 MB of payloads', async (t) => {
 	const { job, pool, statements } = await setUp(t);
-	await Promise.all(range(14).map(() => job.enqueue(pool, 'x'.repeat(240000))));
-	const sizes = statements.map(({ values }) => Math.round(values[1].length / 240000));
+	await Promise.all(range(14).map(() => job.enqueue(pool, '€'.repeat(80000))));
+	const sizes = statements.map(({ values }) => Math.round(values[1].length / 80000));
 	assert.deepEqual(sizes.sort(), [1, 1, 4, 4, 4]);
 });
 
@@ -89,6 +89,45 @@ test('closing the pool waits for earlier enqueues, and refuses later ones', asyn
 	await assert.rejects(job.enqueue(pool, 'late'), /after calling end/);
 	await ended;
 	assert.equal(new Set(await Promise.all(calls)).size, 600);
+});
+
+// Runs a statement in a transaction that stays open until the returned function is called.
+async function holdLock(text, values) {
+	const client = new Client(url);
+	await client.connect();
+	await client.query('BEGIN');
+	await client.query(text, values);
+	return () => client.end();
+}
+
+const LOCK_JOBS = 'LOCK jobq_internal.job IN SHARE MODE';
+
+test('closing a full pool waits for the calls that its busy clients can still send', async (t) => {
+	const { job, pool } = await setUp(t, { max: 2 });
+	const unlock = await holdLock(LOCK_JOBS);
+	const calls = range(8).map((n) => job.enqueue(pool, n));
+	await until('another sender waits for a client', () => pool.waitingCount > 0);
+	await Promise.all([pool.end(), unlock()]);
+	assert.equal(new Set(await Promise.all(calls)).size, 8);
+});
+
+test('a cancelled statement is not sent again', async (t) => {
+	const { job, pool, statements } = await setUp(t, { statement_timeout: 100 });
+	const unlock = await holdLock(LOCK_JOBS);
+	const results = await Promise.allSettled(range(10).map((n) => job.enqueue(pool, n)));
+	await unlock();
+	assert.deepEqual(new Set(results.map(({ reason }) => reason.code)), new Set(['57014']));
+	assert.equal(statements.length, 3);
+});
+
+test("a grouped job's lock wait does not delay other jobs", async (t) => {
+	const { job, pool } = await setUp(t);
+	const alter = 'SELECT jobq.alter_queue($1, group_concurrency => 3)';
+	const unlock = await holdLock(alter, [job.queue]);
+	const calls = range(9).map((n) => job.enqueue(pool, n, n === 5 ? { groupKey: 'g' } : {}));
+	await Promise.all(calls.filter((_, n) => n !== 5));
+	await unlock();
+	await calls[5];
 });
 
 test('an enqueue does not wait behind statements that hang', async (t) => {

@@ -19,7 +19,7 @@ type Call = Resolvers<SqlValue> & { job: NewJob };
 const USUAL_SENDERS = 2;
 const MAX_WAIT_MS = 10; // a call that has waited this long for a sender starts another
 const MAX_JOBS = 500; // per statement
-const MAX_CHARS = 1000000; // per statement, unless it has only one job
+const MAX_BYTES = 1000000; // per statement, unless it has only one job
 
 // JSON text contains no newline. An empty line stands for no options.
 const SHARED_SQL = String.raw`SELECT jobq._enqueue($1, payload, name, options) AS id
@@ -27,7 +27,8 @@ const SHARED_SQL = String.raw`SELECT jobq._enqueue($1, payload, name, options) A
 		job (payload, name, options)`;
 
 // The errors that prove that a statement was rolled back, and that may be due to one of its jobs.
-const ROLLED_BACK = /^(0A|22|23|40001|40P01|42|54|55P03|57014|JQ|P0)/;
+// A cancellation (57014) is not one of them, because the server can report it after the commit.
+const ROLLED_BACK = /^(0A|22|23|40001|40P01|42|54|55P03|JQ|P0)/;
 
 const ignore = () => {};
 
@@ -44,7 +45,7 @@ export async function insertJob(db: Connection, job: NewJob): Promise<SqlValue> 
 }
 
 async function insertJobs(db: Connection, jobs: NewJob[]): Promise<SqlValue[]> {
-	if (jobs.length === 1) return [await insertJob(db, jobs[0])];
+	if (jobs.length < 2) return Promise.all(jobs.map((job) => insertJob(db, job)));
 	const column = (i: number) => jobs.map((job) => job[i]);
 	const values = [
 		jobs[0][0],
@@ -55,11 +56,12 @@ async function insertJobs(db: Connection, jobs: NewJob[]): Promise<SqlValue[]> {
 	return (await queryRows<{ id: SqlValue }>(db, SHARED_SQL, values)).map((row) => row.id);
 }
 
-// The calls for one queue on one pool.
+// The calls that may share a statement.
 class Lane {
 	#pool;
 	#onIdle;
 	#senders = 0;
+	#connecting = 0; // how many of the senders are waiting for a client
 	#pending: Call[] = [];
 	#halves: Call[][] = []; // the parts of statements that were rolled back
 	#timer?: NodeJS.Timeout; // set while calls are waiting for a sender
@@ -76,16 +78,17 @@ class Lane {
 		this.#limitWait();
 	}
 
-	#startSender(batch: Call[]): void {
+	#startSender(own: Call[]): void {
 		this.#senders++;
-		void this.#send(batch, null);
+		void this.#send(own, null);
 	}
 
 	#limitWait(): void {
 		const onLate = () => {
 			this.#timer = undefined;
-			if (!this.#pool.ending) this.#startSender(this.#take());
-			if (this.#hasWaitingCalls) this.#limitWait();
+			if (this.#pool.ending) return;
+			if (this.#connecting === 0) this.#startSender([]);
+			this.#limitWait();
 		};
 		this.#timer ??= inBaseContext(() => setTimeout(onLate, MAX_WAIT_MS).unref());
 	}
@@ -96,10 +99,10 @@ class Lane {
 
 	// Removes and returns the calls for the next statement.
 	#take(): Call[] {
-		let [jobs, chars] = [0, 0];
+		let [jobs, bytes] = [0, 0];
 		for (const { job } of this.#pending) {
-			chars += job[1].length + (job[3]?.length ?? 0);
-			if (jobs === MAX_JOBS || (jobs > 0 && chars > MAX_CHARS)) break;
+			bytes += Buffer.byteLength(job[1]) + Buffer.byteLength(job[3] ?? '');
+			if (jobs === MAX_JOBS || (jobs > 0 && bytes > MAX_BYTES)) break;
 			jobs++;
 		}
 		const batch = this.#halves.pop() ?? this.#pending.splice(0, jobs);
@@ -110,12 +113,27 @@ class Lane {
 		return batch;
 	}
 
-	// Sends one statement, on the given client or a new one, and then continues with the next.
-	async #send(batch: Call[], held: PoolClient | null): Promise<void> {
-		let client = held;
+	async #connect(): Promise<PoolClient> {
+		this.#connecting++;
 		try {
-			// The statement rejects with the same error that the client emits.
-			client ??= (await this.#pool.connect()).on('error', ignore);
+			// A statement rejects with the same error that the client emits.
+			return (await this.#pool.connect()).on('error', ignore);
+		} finally {
+			this.#connecting--;
+		}
+	}
+
+	// Sends one statement, on the given client or a new one, and then continues with the next.
+	// It takes waiting calls only once it has a client, because a pending connect() never settles
+	// after pool.end(), and another sender may still be able to send them.
+	async #send(own: Call[], held: PoolClient | null): Promise<void> {
+		let [batch, client] = [own, held];
+		try {
+			try {
+				client ??= await this.#connect();
+			} finally {
+				if (batch.length === 0) batch = this.#take();
+			}
 			const ids = await insertJobs(
 				client,
 				batch.map(({ job }) => job),
@@ -138,10 +156,10 @@ class Lane {
 	// Keeps the client while there are calls to send, so that pool.end() waits for them. Unless the
 	// pool is ending, anyone who is waiting for a client goes first.
 	#continue(held: PoolClient | null): void {
-		const batch = this.#take();
+		const hasCalls = this.#hasWaitingCalls;
 		const mustYield = this.#pool.waitingCount > 0 && !this.#pool.ending;
-		const client = batch.length === 0 || mustYield ? release(held, false) : held;
-		if (batch.length > 0) void this.#send(batch, client);
+		const client = !hasCalls || mustYield ? release(held, false) : held;
+		if (hasCalls) void this.#send([], client);
 		else if (--this.#senders === 0) this.#onIdle();
 	}
 }
@@ -166,12 +184,13 @@ export function canShare(db: Connection): db is Pool {
 	);
 }
 
-// Like insertJob(), but may share the statement with other calls.
-export function enqueueShared(pool: Pool, job: NewJob): Promise<SqlValue> {
-	const [queue] = job;
+// Like insertJob(), but may share the statement with other calls. Jobs in groups take more locks at
+// commit, so they share only with each other.
+export function enqueueShared(pool: Pool, job: NewJob, inGroup: boolean): Promise<SqlValue> {
+	const key = `${inGroup} ${job[0]}`;
 	const lanes = lanesByPool.get(pool) ?? new Map<string, Lane>();
-	const lane = lanes.get(queue) ?? new Lane(pool, () => lanes.delete(queue));
-	lanesByPool.set(pool, lanes.set(queue, lane));
+	const lane = lanes.get(key) ?? new Lane(pool, () => lanes.delete(key));
+	lanesByPool.set(pool, lanes.set(key, lane));
 	return new Promise((resolve, reject) => {
 		lane.add({ job, resolve, reject });
 	});
