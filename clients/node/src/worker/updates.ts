@@ -1,6 +1,6 @@
 // Flushes a job's log lines, cost and progress, so that handlers don't have to wait for the writes.
 //
-// Updates are flushed periodically, and before any other operation for the same job. During an
+// Updates are flushed periodically, and along with any other operation for the same job. During an
 // outage, they accumulate in a bounded buffer.
 
 import { setTimeout, clearTimeout } from 'timers';

@@ -1,6 +1,6 @@
 """Turns buffered log lines, costs and progress values into operations.
 
-Updates are flushed periodically, and before any other operation on the same job. During an outage,
+Updates are flushed periodically, and along with any other operation on the job. During an outage,
 they stay in the job's bounded buffer.
 """
 
