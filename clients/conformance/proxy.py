@@ -102,11 +102,13 @@ class Link:
                 self.plain, data = self.plain - 1, data[1:]
             if self.proxy.withheld and self.proxy.withheld in self.statement + data:
                 self.proxy.delivering.wait()
-            if not self.losing:
+            # Read this first. Once the client has the data, its next statement can change it.
+            losing = self.losing
+            if not losing:
                 self.client.sendall(data)
             # Disconnect only at ReadyForQuery, when the transaction has finished.
             for kind, _ in messages.feed(data):
-                if kind == b"Z" and self.losing:
+                if kind == b"Z" and losing:
                     if error := self.proxy.error:
                         self.client.sendall(b"E" + struct.pack("!i", len(error) + 4) + error)
                     self.proxy.has_lost()
