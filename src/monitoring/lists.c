@@ -191,7 +191,7 @@ check_filter_size(FunctionCallInfo fcinfo, int argno)
 static void
 emit_job_row(ReturnSetInfo *rsinfo, uint64 row)
 {
-	Datum values[NUM_JOB_COLUMNS + 1];
+	Datum values[NUM_JOB_COLUMNS + 1] = {0};
 	bool nulls[NUM_JOB_COLUMNS + 1];
 	bool no_job;
 	bool no_token;
