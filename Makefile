@@ -54,9 +54,10 @@ PGXS := $(wildcard $(shell $(PG_CONFIG) --pgxs 2>/dev/null))
 
 # Use -isystem so that our stricter warnings don't apply to the server headers.
 PG_CPPFLAGS = -Isrc -isystem $(INCLUDEDIR_SERVER)
+# We write C23. Debian 12's GCC, which builds the packages for PostgreSQL 15, only knows it as gnu2x.
 # Disable two noisy warnings: SQL-callable functions take fcinfo whether they use it or not, and
 # loops compare int counters with the unsigned lengthof().
-PG_CFLAGS = -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare
+PG_CFLAGS = -std=gnu2x -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare
 # Before PostgreSQL 16, another library's symbols could override jobq functions of the same name.
 # Apple's linker prevents that by default, and doesn't support this option.
 BIND_LOCALLY = -Wl,-Bsymbolic

@@ -47,7 +47,7 @@ build()
 		c)
 			# Use the system's pg_config, because the test installation has no libpq headers.
 			conf=$(jobq_pg_config)
-			gcc -std=gnu99 -Wall -Wextra -Werror -O1 -o "$out/worker-c" "$workers/worker.c" \
+			gcc -std=gnu2x -Wall -Wextra -Werror -O1 -o "$out/worker-c" "$workers/worker.c" \
 				-I"$("$conf" --includedir)" -L"$("$conf" --libdir)" -lpq
 			;;
 		*) false ;;

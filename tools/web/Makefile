@@ -7,7 +7,7 @@ PREFIX ?= /usr/local
 PG_CONFIG ?= pg_config
 SYSTEM := $(shell uname -s)
 CFLAGS ?= -O2 -g
-WARNINGS = -std=gnu11 -Wall -Wextra $(if $(WERROR),-Werror)
+WARNINGS = -std=gnu2x -Wall -Wextra $(if $(WERROR),-Werror)
 HARDENING = -D_FORTIFY_SOURCE=2 -fstack-protector-strong -fPIE
 # Apple's linker doesn't support -z, and builds position-independent executables by default.
 ifneq ($(SYSTEM),Darwin)
