@@ -5,7 +5,8 @@
 #	bash examples/demo.sh [FOLDER]
 #	bash examples/demo.sh --serve    run the dashboard instead, until Ctrl-C (see demo/serve.sh)
 #
-# The workers run examples/demo/worker.py, using the library in clients/python.
+# The workers run examples/demo/worker.py. It calls the SQL functions, so that it works with
+# Debian's Python, which is too old for the library.
 #
 # Without FOLDER, the demo generates 2,000 files. The files in FOLDER must not change during the
 # run. The demo cleans up after itself, except for any packages it had to install, and exits with
@@ -108,7 +109,7 @@ start=$EPOCHREALTIME
 for ((n = 0; n < workers; n++)); do
 	# Give each worker its own process group, so that Ctrl-C reaches only this script and we can
 	# kill a worker together with its children.
-	PGAPPNAME="worker-$((n + 1))" PYTHONPATH=clients/python/src PYTHONDONTWRITEBYTECODE=1 \
+	PGAPPNAME="worker-$((n + 1))" \
 		setsid "$PYTHON" examples/demo/worker.py "worker-$((n + 1))" 2>>"$JOBQ_TMP/workers.log" &
 	pids[n]=$!
 done
