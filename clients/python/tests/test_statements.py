@@ -110,6 +110,18 @@ def test_large_payloads_are_parsed_lazily(db, queue, jobs, monkeypatch):
     assert type(claimed[0][3]) is dequeue.RawPayload
 
 
+@pytest.mark.parametrize("value", ["pay", 7])
+def test_enum_key_is_the_same_key_as_its_value(db, queue, value):
+    member = enum.Enum("Stage", {"PAY": value}, type=type(value)).PAY
+
+    @jobq.job(queue=queue)
+    def order(payload): ...
+
+    order.enqueue(db, None, group_key=member, unique_key=member)
+    job = jobq.get_job(db, jobq.find_job(db, queue, value))
+    assert (job.group_key, job.unique_key) == (str(value), str(value))
+
+
 def test_step_named_by_a_string_enum_runs_once(db, queue, jobs):
     stage, calls = enum.Enum("Stage", {"PAY": "pay", "SHIP": "ship"}, type=str), []
 

@@ -1,8 +1,7 @@
 """Validates arguments and converts them to text parameters."""
 
-from __future__ import annotations
-
 import datetime
+import enum
 import uuid
 from collections.abc import Iterable
 from typing import Any
@@ -35,7 +34,8 @@ def to_sql_param(name: str, value: Any, sql_type: str) -> str:
         if isinstance(value, str) and "\0" in value:
             raise ValueError(f"{name} cannot contain a NUL character")
         if isinstance(value, Key):
-            return str(value)
+            # str() would turn a member of a string or integer enum into its name.
+            return str(value.value if isinstance(value, enum.Enum) else value)
     elif sql_type in ("int", "bigint"):
         if (text := str(value)).removeprefix("-").isdigit():
             if text.startswith("-") and name.endswith(("job_id", "job_ids")):
