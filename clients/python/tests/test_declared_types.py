@@ -44,7 +44,7 @@ class Transfer(pydantic.BaseModel, strict=True):
     extra: typing.Any
 
 
-def quote(price: str = "19.99") -> "Quote":
+def quote(price: str = "19.99") -> "Quote":  # noqa: UP037 (a string must be resolved too)
     return Quote(Decimal(price))
 
 

@@ -5,7 +5,6 @@ import dataclasses
 import datetime
 import decimal
 import enum
-import sys
 import typing
 import uuid
 import zoneinfo
@@ -241,7 +240,6 @@ def test_option_types_match_the_sql_function_signatures(db, queue, function, opt
         assert db.execute(sql, values).fetchone()[0], name
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="requires lazily evaluated annotations")
 def test_annotations_can_use_forward_references():
     @jobq.job(queue="q")
     def one(payload: Later, context: Job) -> Unknown:  # noqa: F821

@@ -184,7 +184,7 @@ def is_same(a: Any, b: Any) -> bool:
         return False
     if isinstance(a, dict):
         return all(is_same(item, b[key]) for key, item in a.items())
-    return all(map(is_same, a, b)) if isinstance(a, list | tuple) else True
+    return all(map(is_same, a, b, strict=True)) if isinstance(a, list | tuple) else True
 
 
 def outcome(db: Any, job_id: int | None, place: str, value: Any) -> str:

@@ -3,8 +3,6 @@
 Connects using DATABASE_URL or the PG* environment variables.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import os

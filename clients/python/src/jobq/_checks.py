@@ -1,16 +1,11 @@
 """Checks the arguments of public functions, and suggests what the caller may have meant."""
 
-from __future__ import annotations
-
 import difflib
 import functools
 import inspect
 import types
 from collections.abc import Callable, Collection, Iterable
-from typing import ParamSpec, TypeVar, get_args
-
-A = ParamSpec("A")
-T = TypeVar("T")
+from typing import get_args
 
 # BullMQ's and Celery's names for our options, in lowercase and without underscores.
 _OPTION_ALIASES = {
@@ -55,7 +50,9 @@ def option_hint(name: str, known: Collection[str]) -> str:
     return f"Valid options: {', '.join(known)}"
 
 
-def validate_keywords(options: type | None = None) -> Callable[[Callable[A, T]], Callable[A, T]]:
+def validate_keywords[**A, T](
+    options: type | None = None,
+) -> Callable[[Callable[A, T]], Callable[A, T]]:
     """Returns a decorator that rejects unknown keyword arguments.
 
     If the function takes `**options`, pass the TypedDict that describes them as `options`.
@@ -105,7 +102,7 @@ def check_url(url: object) -> None:
         check_function("url", url, "a connection URL, or a function that returns one")
 
 
-def as_list(name: str, values: Iterable[T]) -> list[T]:
+def as_list[T](name: str, values: Iterable[T]) -> list[T]:
     """Like `list`, but does not split a string into characters or a dict into keys."""
     if isinstance(values, str | bytes | dict) or not isinstance(values, Iterable):
         raise _wrong_type_error(name, values, "a list")

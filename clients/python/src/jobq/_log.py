@@ -4,8 +4,6 @@ Records are escaped by a filter rather than a formatter, because the handlers us
 application, or are Python's fallback.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import traceback

@@ -3,8 +3,6 @@
 A logging handler blocks if nobody reads its pipe.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import queue

@@ -4,8 +4,6 @@ We send every parameter as text and cast it in SQL, so that we don't depend on t
 that the application's driver provides or has been configured with.
 """
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import json

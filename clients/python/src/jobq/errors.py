@@ -1,7 +1,5 @@
 """Exceptions that handlers raise to choose a job's outcome, and those that the library raises."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test helpers that inspect enqueued jobs, run them, and advance jobq's clock."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -9,7 +7,7 @@ import threading
 import time
 import types
 from collections.abc import Coroutine, Iterable, Iterator
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 import psycopg
 
@@ -27,7 +25,6 @@ from ._worker.inline import run_inline
 from ._worker.worker import Worker, find_jobs
 from .errors import Discard, ResultDropped, RetryIn, unwrap_exception_group
 
-P = TypeVar("P")
 JobSources = Iterable[types.ModuleType | Definition[Any]]
 
 RUN_ALL_TIMEOUT = 60  # seconds
@@ -44,12 +41,12 @@ class _QuietWorker(Worker):
 
 
 @overload
-def enqueued(  # type: ignore[overload-overlap]
+def enqueued[P](  # type: ignore[overload-overlap]
     db: AsyncConnection, job: Definition[P], queue: str | None = None
 ) -> Coroutine[Any, Any, list[P]]: ...
 @overload
-def enqueued(db: object, job: Definition[P], queue: str | None = None) -> list[P]: ...
-def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
+def enqueued[P](db: object, job: Definition[P], queue: str | None = None) -> list[P]: ...
+def enqueued[P](db: object, job: Definition[P], queue: str | None = None) -> Any:
     """Returns the payloads of a definition's waiting jobs, for test assertions.
 
     It includes uncommitted jobs in your transaction. Payloads are returned in enqueue order and as

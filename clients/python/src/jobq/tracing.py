@@ -3,8 +3,6 @@
 Pass `around_enqueue=[tracing.around_enqueue]` and `around_job=[tracing.around_job]` to `jobq.job`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from opentelemetry import context, propagate, trace

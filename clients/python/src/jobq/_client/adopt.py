@@ -1,7 +1,5 @@
 """Puts a restored database into service."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 
 from .._db import drivers

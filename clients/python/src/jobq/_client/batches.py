@@ -1,7 +1,5 @@
 """Closes a batch, and reads its progress and its members' results."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json

@@ -4,8 +4,6 @@ These functions run on the caller's connection and in its transaction. With an a
 they return an awaitable or an async iterator.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 from collections.abc import (
@@ -17,17 +15,13 @@ from collections.abc import (
     Iterator,
     Mapping,
 )
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import Any, Concatenate, Protocol, cast, overload
 
 from .._checks import validate_keywords
 from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan
 from .._db.sql_arguments import named_arguments, option_sql_type
 from .._db.values import to_sql_param
-
-A = ParamSpec("A")
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
 # Skips the statement if the queue doesn't exist yet but the role could create it. Otherwise, the
 # "queue does not exist" error would abort the caller's transaction.
@@ -44,25 +38,25 @@ class Unset:
 UNSET = Unset()
 
 
-class SyncOrAsyncFunction(Protocol[A, T_co]):
+class SyncOrAsyncFunction[**A, T](Protocol):
     @overload
     def __call__(
         self, db: AsyncConnection, /, *args: A.args, **kwargs: A.kwargs
-    ) -> Coroutine[Any, Any, T_co]: ...
+    ) -> Coroutine[Any, Any, T]: ...
     @overload
-    def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> T_co: ...
+    def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> T: ...
 
 
-class IteratorFunction(Protocol[A, T_co]):
+class IteratorFunction[**A, T](Protocol):
     @overload
     def __call__(  # type: ignore[overload-overlap]
         self, db: AsyncConnection, /, *args: A.args, **kwargs: A.kwargs
-    ) -> AsyncIterator[T_co]: ...
+    ) -> AsyncIterator[T]: ...
     @overload
-    def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> Iterator[T_co]: ...
+    def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> Iterator[T]: ...
 
 
-def sync_or_async(
+def sync_or_async[**A, T](
     function: Callable[Concatenate[object, A], T | Awaitable[T]],
 ) -> SyncOrAsyncFunction[A, T]:
     """Validates option names, and tells type checkers that the return type depends on `db`."""
@@ -71,7 +65,7 @@ def sync_or_async(
     )
 
 
-def sync_or_async_iterator(
+def sync_or_async_iterator[**A, T](
     function: Callable[Concatenate[object, A], Iterator[T] | AsyncIterator[T]],
 ) -> IteratorFunction[A, T]:
     """Like `sync_or_async`, for a function that returns an iterator."""
@@ -83,7 +77,7 @@ def explicit_arguments(**options: object) -> tuple[str, list[str | None]]:
     return named_arguments({name: value for name, value in options.items() if value is not UNSET})
 
 
-def call_if_queue_exists(
+def call_if_queue_exists[T](
     db: object, function: str, queue: str, read: Callable[[str | None], T], **options: object
 ) -> T | Awaitable[T]:
     """Calls a SQL function on a queue and returns `read(result)`.
@@ -98,7 +92,7 @@ def call_if_queue_exists(
     )
 
 
-def paginate(
+def paginate[T](
     db: object, fetch_page: Callable[[str | None], QueryPlan[tuple[list[T], str | None]]]
 ) -> Iterator[T] | AsyncIterator[T]:
     """Iterates over all pages. `fetch_page` takes a cursor and returns (items, next cursor)."""
@@ -127,7 +121,7 @@ def paginate(
     return items_async() if drivers.is_async(db) else items()
 
 
-def from_row(cls: type[T], row: Mapping[str, Any]) -> T:
+def from_row[T](cls: type[T], row: Mapping[str, Any]) -> T:
     """Builds a dataclass from a JSON row. Fields that end in `_at` are timestamps."""
     values: dict[str, Any] = {name: row.get(name) for name in cls.__annotations__}
     for name, value in values.items():

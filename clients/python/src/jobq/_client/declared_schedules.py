@@ -4,14 +4,9 @@ A schedule's name defaults to its job's name, so a second schedule for the same 
 replace the first.
 """
 
-from __future__ import annotations
-
 import threading
-from typing import TypeVar
 
 from .._db.drivers import QueryPlan
-
-T = TypeVar("T")
 
 _lock = threading.Lock()
 # For each name, the contents, and a token for each call that is in progress or has succeeded.
@@ -19,7 +14,7 @@ _declared: dict[str, tuple[object, set[object]]] = {}
 _SUCCEEDED = object()
 
 
-def declare(name: str, contents: object, save: QueryPlan[T]) -> QueryPlan[T]:
+def declare[T](name: str, contents: object, save: QueryPlan[T]) -> QueryPlan[T]:
     """Runs `save`, unless the name has been declared with different contents."""
     call = object()
     with _lock:

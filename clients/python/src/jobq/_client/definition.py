@@ -1,14 +1,12 @@
 """Job definitions, and the `job` and `job_many` decorators that create them."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import inspect
 import json
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, Protocol, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, Protocol, Unpack, overload
 
 from .._checks import as_list, check_function, check_options, check_type, validate_keywords
 from .._db import drivers
@@ -37,8 +35,6 @@ from ..errors import ResultDropped, dropped_reason, raise_if_outcome
 from . import declared_schedules
 from .enqueue import parse_job_id, parse_job_ids, send_jobs
 
-P = TypeVar("P")
-T = TypeVar("T")
 Function = Callable[..., Any]
 
 MAX_ROUNDS = 1000  # in perform()
@@ -96,7 +92,7 @@ class PoolInfo(NamedTuple):
     size_setting: str  # the setting that controls the pool's size, for use in warnings
 
 
-class Definition(BaseDefinition[P]):
+class Definition[P](BaseDefinition[P]):
     """A job definition, created by the `job` or `job_many` decorator.
 
     Share it between the code that enqueues jobs and the workers that run them.
@@ -187,7 +183,7 @@ class Definition(BaseDefinition[P]):
         wrapped.around_job = middleware.build_chain(around_job) + self.around_job
         return wrapped
 
-    def _enqueue_plan(
+    def _enqueue_plan[T](
         self,
         function: str,
         payloads: list[P],
@@ -220,7 +216,7 @@ class Definition(BaseDefinition[P]):
         contents = queue, settings, json.dumps(values, sort_keys=True)
         return declared_schedules.declare(self.name, contents, plan)
 
-    def _send_plan(
+    def _send_plan[T](
         self,
         function: str,
         queue: str,
@@ -549,7 +545,7 @@ class Definition(BaseDefinition[P]):
         return (payload,) if self.arity == 1 else (payload, Job(run), db)[: self.arity]
 
 
-def _storable(result: T) -> T:
+def _storable[T](result: T) -> T:
     """Returns a result to the caller of `perform`, who is its reader."""
     try:
         reason = dropped_reason(json.loads(to_jsonb(result, "result")))
@@ -560,11 +556,11 @@ def _storable(result: T) -> T:
     return result
 
 
-async def _await_storable(call: Awaitable[T]) -> T:
+async def _await_storable[T](call: Awaitable[T]) -> T:
     return _storable(await call)
 
 
-async def _await_result(call: Awaitable[T]) -> T:
+async def _await_result[T](call: Awaitable[T]) -> T:
     value = await call
     raise_if_outcome(value)
     return value
@@ -573,7 +569,7 @@ async def _await_result(call: Awaitable[T]) -> T:
 class JobDecorator(Protocol):
     """The return type of `job`. Infers the payload type from the handler's first parameter."""
 
-    def __call__(self, function: Callable[Concatenate[P, ...], Any]) -> Definition[P]: ...
+    def __call__[P](self, function: Callable[Concatenate[P, ...], Any]) -> Definition[P]: ...
 
 
 @validate_keywords(DefaultOptions)
@@ -640,7 +636,7 @@ def job(
         TypeError: If an option is invalid, or the function is a generator or has extra parameters.
     """
 
-    def define(function: Callable[Concatenate[P, ...], Any]) -> Definition[P]:
+    def define[P](function: Callable[Concatenate[P, ...], Any]) -> Definition[P]:
         return Definition(
             function,
             queue,
@@ -660,7 +656,7 @@ def job(
 class BulkJobDecorator(Protocol):
     """The return type of `job_many`. The handler's first parameter is a list of payloads."""
 
-    def __call__(self, function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]: ...
+    def __call__[P](self, function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]: ...
 
 
 @validate_keywords(DefaultOptions)
@@ -725,7 +721,7 @@ def job_many(
             " seconds"
         )
 
-    def define(function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]:
+    def define[P](function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]:
         check_function("the handler", function)
         if len(get_parameters(function)) not in (1, 2):
             raise TypeError(

@@ -1,9 +1,7 @@
 """Enqueues jobs and sends signals, on the caller's connection and in its transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from .. import _text
 from .._db import drivers
@@ -15,8 +13,6 @@ from .._db.values import Key, to_sql_param
 from .._literals import SignalStatus
 from .calls import IF_QUEUE_EXISTS
 from .schedules import schedule_in_same_queue
-
-T = TypeVar("T")
 
 _JSONB_PARAM = "CAST({} AS text)::jsonb"
 
@@ -60,7 +56,7 @@ def parse_job_ids(rows: Rows) -> list[int]:
     return [int(job or 0) for (job,) in rows]
 
 
-def send_jobs(
+def send_jobs[T](
     function: str,
     queue: str,
     queue_options: QueueOptions,

@@ -1,7 +1,5 @@
 """Streams job logs."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import datetime

@@ -1,7 +1,5 @@
 """Pauses, resumes and unblocks groups."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import Literal
 

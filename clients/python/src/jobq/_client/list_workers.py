@@ -1,7 +1,5 @@
 """Lists the workers that the server knows about."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json

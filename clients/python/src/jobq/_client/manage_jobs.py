@@ -1,7 +1,5 @@
 """Functions for inspecting and managing jobs."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json

@@ -1,7 +1,5 @@
 """Queries jobs across queues and states, for an application's admin page."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Awaitable, Iterable

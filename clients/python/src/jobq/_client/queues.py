@@ -1,7 +1,5 @@
 """Creates, reads and manages queues."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from collections.abc import Awaitable, Iterable

@@ -1,7 +1,5 @@
 """Lists, updates and removes schedules. `Definition.schedule` builds their options."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

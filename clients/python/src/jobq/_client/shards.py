@@ -1,7 +1,5 @@
 """Finds the server that holds a job."""
 
-from __future__ import annotations
-
 from .._db.values import to_sql_param
 
 # A job ID has an 8-bit shard number above a 45-bit counter.

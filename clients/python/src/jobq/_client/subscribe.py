@@ -4,8 +4,6 @@ We poll `jobq.events`, because LISTEN doesn't work behind a pooler and can't rec
 missed during a disconnection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import datetime

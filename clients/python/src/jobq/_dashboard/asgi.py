@@ -1,7 +1,5 @@
 """Adapts the dashboard to ASGI servers."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

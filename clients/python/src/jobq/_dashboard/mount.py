@@ -3,8 +3,6 @@
 The files and statements come from the extension, and tools/web/README.md describes the protocol.
 """
 
-from __future__ import annotations
-
 import base64
 import collections
 import dataclasses

@@ -3,8 +3,6 @@
 The statements come from the server and use `$1`, so they cannot go through `_db.drivers`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
@@ -21,7 +19,7 @@ DATABASE_TIMEOUT = 10  # seconds that a request waits for the database
 
 Statement = tuple[str, Sequence[str]]
 # A generator that yields statements and is sent the first result row of each (None if no rows).
-QueryPlan = Generator[Statement, Any, None]
+QueryPlan = Generator[Statement, Any]
 
 
 def is_database(db: object) -> bool:

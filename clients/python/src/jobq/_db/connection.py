@@ -4,8 +4,6 @@ This is much cheaper than a cursor, and lets us notice a connection that has gon
 would wait forever for a response after a network failure.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """Builds the statements that claim and wait for jobs, and parses their results."""
 
-from __future__ import annotations
-
 import json
 import math
 import time

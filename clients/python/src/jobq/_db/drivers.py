@@ -3,25 +3,21 @@
 Drivers are detected by duck typing, so that we don't have to import them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect
 import re
 import time
 from collections.abc import Awaitable, Callable, Generator, Sequence
-from typing import Any, ParamSpec, Protocol, TypeVar
+from typing import Any, Protocol
 
 from .connection import Connection
 from .hints import add_hint
 
-A = ParamSpec("A")
-T = TypeVar("T")
 Rows = Sequence[Sequence[Any]]
 # A generator that yields either a statement and its parameters (and is sent the result rows), or a
 # number of seconds to sleep.
-QueryPlan = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
+type QueryPlan[T] = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
 
 
 class AsyncConnection(Protocol):
@@ -62,7 +58,7 @@ def is_async(db: Any) -> bool:
     # Be conservative: a false positive creates a coroutine that is never awaited, while a false
     # negative at least raises an error. We ignore __aenter__, because proxies such as Flask's
     # define every special method. We check commit() as well as execute(), because a decorator can
-    # hide that execute() is async, as SQLModel's does on Python 3.11.
+    # hide that execute() is async.
     execute, commit = getattr(db, "execute", None), getattr(db, "commit", None)
     # asyncpg has no commit(), which distinguishes it from a proxy that accepts any attribute name.
     is_asyncpg = commit is None and hasattr(db, "fetchrow")
@@ -199,7 +195,7 @@ def _fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
         raise
 
 
-def run_query(
+def run_query[T](
     db: Any, sql: str, values: Sequence[str | None], read: Callable[[Rows], T]
 ) -> T | Awaitable[T]:
     """Runs `sql`, which uses `{}` placeholders, and returns `read(rows)`.
@@ -215,7 +211,7 @@ def run_query(
     return run_async()
 
 
-def takes_connection(function: Callable[A, T]) -> Callable[A, T]:
+def takes_connection[**A, T](function: Callable[A, T]) -> Callable[A, T]:
     """Decorator for functions that take `db`. It explains wrong arguments and a missing await."""
     # Python's warning reads "coroutine '<name>' was never awaited".
     coroutine_name = f"jobq {function.__name__}() (needs await on an async connection)"
@@ -257,7 +253,7 @@ def _check_arguments(
         raise TypeError(f"wrong arguments: call {usage}. Pass any options by keyword") from None
 
 
-def run_plan(db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
+def run_plan[T](db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
     """Drives a query plan to completion and returns its result.
 
     Errors are thrown into the generator. This lets sync and async connections share the same code.
@@ -281,7 +277,7 @@ def run_plan(db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
         return stop.value  # type: ignore[no-any-return]
 
 
-async def _run_plan_async(db: Any, plan: QueryPlan[T]) -> T:
+async def _run_plan_async[T](db: Any, plan: QueryPlan[T]) -> T:
     try:
         step = next(plan)
         while True:

@@ -1,7 +1,5 @@
 """Classifies errors from a batch of operations, to decide whether and how to retry it."""
 
-from __future__ import annotations
-
 import enum
 
 from ..errors import sqlstate

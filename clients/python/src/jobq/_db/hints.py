@@ -3,8 +3,6 @@
 The drivers already include the server's own detail and hint in their messages.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ..errors import sqlstate

@@ -1,7 +1,5 @@
 """Encodes values for jsonb, which rejects or alters some valid JSON."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """A queue's settings, and the statement that creates a queue with them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, TypedDict, Unpack
 

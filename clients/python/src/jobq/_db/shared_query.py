@@ -3,8 +3,6 @@
 Requests for the same database share one connection and are batched into as few queries as possible.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import functools
 import math

@@ -1,7 +1,5 @@
 """Converts options to SQL function arguments."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Turns a database URL into the options for the library's own connections."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import os

@@ -4,8 +4,6 @@ Errors give a value's path and type but never its contents, which could be secre
 the text forms, and is only imported when one is needed.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import json
@@ -148,7 +146,7 @@ def _convert_with_pydantic(value: Any, path: str, mode: Mode) -> Any:
     try:
         # Serializing an iterator would consume it.
         plain = value if isinstance(value, Iterator) else pydantic_core.to_jsonable_python(value)
-    except (TypeError, ValueError):  # the message may quote the value
+    except TypeError, ValueError:  # the message may quote the value
         plain = value
     if plain is value:
         raise WrongType(f"{path} has type {type(value).__name__}, which is not JSON-serializable")

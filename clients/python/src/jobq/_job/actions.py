@@ -3,8 +3,6 @@
 Transactional handlers use the same statements, with a batch size of one.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Sequence
 from typing import Any

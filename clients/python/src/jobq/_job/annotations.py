@@ -1,28 +1,19 @@
 """Reads the types of payloads and results from a function's annotations."""
 
-from __future__ import annotations
-
+import annotationlib
 import collections.abc
 import functools
 import inspect
 import operator
-import sys
 import types
 import typing
 from collections.abc import Callable
 from typing import Any
 
-_UNION_TYPES = (typing.Union, types.UnionType)
-
 
 def _signature(function: Callable[..., Any]) -> inspect.Signature:
     """Returns the function's signature, tolerating annotations that cannot be resolved yet."""
-    options: dict[str, Any] = {}
-    if sys.version_info >= (3, 14):  # annotations are evaluated on access
-        import annotationlib
-
-        options["annotation_format"] = annotationlib.Format.FORWARDREF
-    return inspect.signature(function, **options)
+    return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
 
 
 def get_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
@@ -74,7 +65,7 @@ def is_json_type(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
         return all(is_json_type(h, (*seen, hint)) for h in typing.get_type_hints(hint).values())
     if origin is dict and inner and inner[0] not in (str, Any):
         return False
-    return origin in (dict, list, *_UNION_TYPES) and all(is_json_type(h, seen) for h in inner)
+    return origin in (dict, list, types.UnionType) and all(is_json_type(h, seen) for h in inner)
 
 
 def result_type(hint: Any, returns_list: bool = False) -> Any:
@@ -85,7 +76,7 @@ def result_type(hint: Any, returns_list: bool = False) -> Any:
     origin, inner = typing.get_origin(hint), typing.get_args(hint)
     if origin in (collections.abc.Awaitable, collections.abc.Coroutine) and inner:
         return result_type(inner[-1], returns_list)
-    if origin in _UNION_TYPES:
+    if origin is types.UnionType:
         members = [result_type(h, returns_list) for h in inner if not _is_exception_type(h)]
         return functools.reduce(operator.or_, members) if members else Any
     if returns_list and hint is not type(None):

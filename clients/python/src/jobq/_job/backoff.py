@@ -1,7 +1,5 @@
 """Chooses whether and when a failed job is retried."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Calls a bulk handler and distributes its results to the individual jobs."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from typing import Any

@@ -5,8 +5,6 @@ type's core schema through the data, and turn the numbers that are meant for a D
 Until then, a number that a float may not hold exactly is represented as a Decimal.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from decimal import Decimal
@@ -30,7 +28,7 @@ def restore_digits(value: Any, exact: Any) -> Any:
     if type(value) is dict and type(exact) is dict:
         return {key: restore_digits(item, exact.get(key)) for key, item in value.items()}
     if type(value) is list and type(exact) is list and len(value) == len(exact):
-        return list(map(restore_digits, value, exact))
+        return list(map(restore_digits, value, exact, strict=True))
     is_same = type(value) is float and type(exact) is Decimal and float(exact) == value
     return exact if is_same else value
 

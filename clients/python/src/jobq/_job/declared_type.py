@@ -1,7 +1,5 @@
 """Converts values of a declared type to and from JSON, and refuses those that would change."""
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import datetime

@@ -1,12 +1,8 @@
 """Builds the snapshots of jobs whose results were dropped."""
 
-from __future__ import annotations
-
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from ..errors import ResultDropped, dropped_reason
-
-T = TypeVar("T")
 
 
 class WithoutResult:
@@ -40,7 +36,7 @@ class WithoutResult:
         return hash(tuple(vars(self).values()))
 
 
-def guard_result(snapshot: T, dropped_class: type[T]) -> T:
+def guard_result[T](snapshot: T, dropped_class: type[T]) -> T:
     """Returns the snapshot, or a copy of `dropped_class` if its result was dropped."""
     if (reason := dropped_reason(vars(snapshot)["result"])) is None:
         return snapshot

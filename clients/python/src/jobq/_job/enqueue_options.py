@@ -1,7 +1,5 @@
 """The option types for enqueueing and scheduling jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypedDict
 

@@ -5,8 +5,6 @@ only in the length of an ID must have the same kind, so we either count words or
 counting bytes.
 """
 
-from __future__ import annotations
-
 import re
 
 MIN_SUMMARY_WORDS = 8  # a first line with fewer words may be just a heading

@@ -1,7 +1,5 @@
 """Formats the error stored with a failed attempt, including its causes and tracebacks."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

@@ -1,7 +1,5 @@
 """Records what has gone wrong in one run, and picks the error to report for it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import NamedTuple

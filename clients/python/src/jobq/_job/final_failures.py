@@ -4,8 +4,6 @@ A failure is saved when the handler goes on from it, not when it happens. If not
 nothing is saved, so retrying the dead job runs the failed step again.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import threading
 from collections.abc import Awaitable, Callable

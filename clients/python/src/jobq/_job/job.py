@@ -1,7 +1,5 @@
 """The `Job` object that is passed to handlers."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import inspect
@@ -10,7 +8,7 @@ import operator
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from typing import Any, TypeVar, Unpack, overload
+from typing import Any, Unpack, overload
 
 from .. import _text
 from .._checks import as_list, check_function
@@ -38,10 +36,8 @@ from .result_codec import ResultCodec, codec_for
 from .run import BaseDefinition, JobRun, check_definition
 from .step_names import UsedNames
 
-P = TypeVar("P")
-T = TypeVar("T")
-_AsyncFunction = Callable[[], Awaitable[T]]
-_CoroutineOf = Coroutine[Any, Any, T]
+type _AsyncFunction[T] = Callable[[], Awaitable[T]]
+type _CoroutineOf[T] = Coroutine[Any, Any, T]
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _names_init_lock = threading.Lock()
@@ -290,7 +286,7 @@ class Job:
     # For a sync `function`, step() is typed as returning Any, because whether the result must be
     # awaited depends on whether the handler is async.
     @overload
-    def step(
+    def step[T](
         self,
         name: str,
         function: _AsyncFunction[T],
@@ -542,7 +538,7 @@ class Job:
         text = None if delay is None else _text.interval(delay)
         return self._wait("continue_as_new", waits.continue_as_new, self._run, payload, text)
 
-    def run(
+    def run[P](
         self,
         step: str,
         child: BaseDefinition[P],
@@ -567,7 +563,7 @@ class Job:
         call = self._child_call(step, child, [payload], options, returns)
         return self._wait("run", call.result, self._used_names)
 
-    def start(
+    def start[P](
         self,
         step: str,
         child: BaseDefinition[P],
@@ -605,7 +601,7 @@ class Job:
 
         return self._finish(self._run.step, call.name, start)
 
-    def run_many(
+    def run_many[P](
         self,
         step: str,
         child: BaseDefinition[P],
@@ -637,7 +633,7 @@ class Job:
         call = self._child_call(step, child, as_list("payloads", payloads), options, returns)
         return self._wait("run_many", call.results, self._used_names)
 
-    def _child_call(
+    def _child_call[P](
         self,
         step: str,
         child: BaseDefinition[P],

@@ -7,8 +7,6 @@ Steps and waits are coroutines, so that sync and async handlers can share them. 
 they block the thread instead of yielding to an event loop, and `run_sync` drives them.
 """
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import concurrent.futures
@@ -19,7 +17,7 @@ import math
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Literal, NoReturn, TypeVar
+from typing import Any, Literal, NoReturn
 
 from .._literals import AbortReason, RunOutcome
 from ..errors import (
@@ -36,7 +34,6 @@ from .final_failures import is_handled
 from .step_scopes import Scope, StepScopes, current_scope
 from .unwinding import MAX_REFUSALS, WorkflowError, raise_unchained, slow_down
 
-T = TypeVar("T")
 RunState = Literal["active", "failing", "suspending", "ended"]
 
 MAX_AWAITED_STEP_NAMES = 3
@@ -48,7 +45,7 @@ WAIT_HOLD_TIME = 0.02
 _lock = threading.RLock()
 
 
-def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_sync[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that never yields to an event loop."""
     try:
         coroutine.send(None)
@@ -121,7 +118,7 @@ class Lifecycle(abc.ABC):
 
     # Transitions
 
-    def call_handler(self, handler: Callable[..., T], *args: Any) -> T:
+    def call_handler[T](self, handler: Callable[..., T], *args: Any) -> T:
         """Calls the handler. Its error is raised only after the running steps have finished."""
         self._handler_thread = threading.get_ident()
         if self.state == "failing":
@@ -137,7 +134,7 @@ class Lifecycle(abc.ABC):
             raise
         return value
 
-    async def call_handler_async(self, handler: Callable[..., Awaitable[T]], *args: Any) -> T:
+    async def call_handler_async[T](self, handler: Callable[..., Awaitable[T]], *args: Any) -> T:
         """Like `call_handler`, but for an async handler."""
         if self.state == "failing":
             self._restart()
@@ -362,7 +359,7 @@ class Lifecycle(abc.ABC):
             if self.state in ("active", "failing"):
                 self.failures.calls += (call,)
 
-    async def guard(self, call: Callable[..., Awaitable[T]], *args: Any) -> T:
+    async def guard[T](self, call: Callable[..., Awaitable[T]], *args: Any) -> T:
         """Runs a step, wait or checkpoint for a handler, which may swallow errors endlessly."""
         if self._is_looping:
             await slow_down(self.is_async)
@@ -445,7 +442,7 @@ class Lifecycle(abc.ABC):
         self._move("active", "failing")
         raise asyncio.CancelledError("failed")
 
-    async def _interruptible(self, call: Awaitable[T]) -> T:
+    async def _interruptible[T](self, call: Awaitable[T]) -> T:
         try:
             return await call
         except BaseException:
@@ -453,7 +450,7 @@ class Lifecycle(abc.ABC):
                 self.scopes.interrupt_caller()
             raise
 
-    def step(self, name: str, work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+    def step[T](self, name: str, work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
         """Runs a step, including the saving of its result.
 
         Unless its error is final, the attempt fails even if the error is caught. The only way
@@ -469,7 +466,7 @@ class Lifecycle(abc.ABC):
         """
         return self._track("checkpoint", save, is_step=False)
 
-    async def _track(self, name: str, work: Callable[[], Awaitable[T]], is_step: bool) -> T:
+    async def _track[T](self, name: str, work: Callable[[], Awaitable[T]], is_step: bool) -> T:
         scope, is_async = Scope(self.scopes, name, self.scopes.current), self.is_async
         if is_async:
             scope.task = asyncio.current_task()
@@ -501,7 +498,7 @@ class Lifecycle(abc.ABC):
                 self._notify()
             current_scope.reset(token)
 
-    def wait(
+    def wait[T](
         self, find: Callable[[], Awaitable[T | None]], send: Callable[[], Awaitable[T]]
     ) -> Awaitable[T]:
         """Runs a call that may suspend the job.
@@ -511,7 +508,7 @@ class Lifecycle(abc.ABC):
         """
         return self._interruptible(self._run_wait(find, send))
 
-    async def _run_wait(
+    async def _run_wait[T](
         self, find: Callable[[], Awaitable[T | None]], send: Callable[[], Awaitable[T]]
     ) -> T:
         with _lock:

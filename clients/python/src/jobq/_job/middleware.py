@@ -4,8 +4,6 @@ Middleware is either a generator function that yields once or a function that re
 manager. Both forms work with sync and async code. The first in a list is the outermost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import inspect

@@ -1,7 +1,5 @@
 """Represents a handler's outcome, as reported to the server."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -3,8 +3,6 @@
 pydantic converts annotated types. It is never imported if all payloads are plain JSON types.
 """
 
-from __future__ import annotations
-
 import functools
 import typing
 from collections.abc import Callable

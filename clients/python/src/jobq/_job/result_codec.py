@@ -1,7 +1,5 @@
 """Encodes the results of steps and child jobs, and restores their declared types."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any
@@ -52,7 +50,7 @@ class ResultCodec:
     def accepts(self, value: object) -> bool:
         try:
             self.serialize(value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return False
         return True
 

@@ -3,8 +3,6 @@
 It lives outside the worker package because `Job` and `perform` need it too.
 """
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import concurrent.futures
@@ -16,7 +14,7 @@ import threading
 import time
 import types
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
+from typing import Any, Literal, NamedTuple, NoReturn, Protocol
 
 from .. import _text
 from .._checks import check_type
@@ -42,7 +40,6 @@ from .outcomes import LEASE_NOT_RENEWED, Fail, NoHandler, Outcome
 from .result_codec import PLAIN, RETURN_NOTHING, ResultCodec, TypeMismatch
 from .update_buffer import UpdateBuffer
 
-P = TypeVar("P")
 # The pending result of a database operation. For sync handlers, this is always a Future.
 PendingResponse = concurrent.futures.Future[Rows] | Awaitable[Rows]
 Backoff = Callable[[int, BaseException], _text.Interval | RetryIn | Discard | None]
@@ -72,7 +69,7 @@ class JobLookup(NamedTuple):
     queued_at: float
 
 
-class BaseDefinition(abc.ABC, Generic[P]):
+class BaseDefinition[P](abc.ABC):
     """The subset of `Definition` that is needed to run a job and spawn its children."""
 
     name: str
@@ -165,7 +162,7 @@ class InMemoryWriter:
         current = self.round
         try:
             yield
-        except (Suspended, Exception, BaseExceptionGroup):
+        except Suspended, Exception, BaseExceptionGroup:
             if self.round == current:
                 raise
 

@@ -1,7 +1,5 @@
 """Limits how often a step with `max_attempts` starts. The server counts the starts of all runs."""
 
-from __future__ import annotations
-
 import contextlib
 
 from .actions import Action

@@ -4,8 +4,6 @@ Names must be the same on every run, even though completed steps are skipped. An
 step is therefore prefixed with that step's name, as in "round 1/vote".
 """
 
-from __future__ import annotations
-
 import json
 import threading
 

@@ -3,8 +3,6 @@
 That is a step's, middleware's or the handler's own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -1,7 +1,5 @@
 """Raises the errors that unwind a handler, and copes with a handler that swallows them all."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import NoReturn

@@ -1,7 +1,5 @@
 """Buffers a job's log lines, cost and progress until the worker sends them in the background."""
 
-from __future__ import annotations
-
 import collections
 import threading
 from collections.abc import Sequence

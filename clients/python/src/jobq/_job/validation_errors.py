@@ -1,7 +1,5 @@
 """Removes the payload's values from pydantic's validation errors, which are logged and stored."""
 
-from __future__ import annotations
-
 import sys
 import typing
 from collections.abc import Callable

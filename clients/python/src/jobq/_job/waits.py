@@ -1,7 +1,5 @@
 """Implements the calls that can suspend a job. See lifecycle.py for how sync handlers use them."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib
@@ -9,7 +7,7 @@ import inspect
 import json
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from .. import _text
 from .._db import drivers
@@ -29,8 +27,6 @@ from .run import BaseDefinition, InMemoryWriter, JobRun
 from .step_attempts import check_outside_limited_step
 from .step_names import UsedNames
 
-T = TypeVar("T")
-
 # The children's IDs are saved as a step with this prefix, so that no other step can read them.
 CHILDREN_PREFIX = "jobq.children:"
 # The errors of one call's children share this space, so that they can be saved.
@@ -44,7 +40,7 @@ class _DroppedChild(WithoutResult, Child):
     pass
 
 
-async def _wait(
+async def _wait[T](
     run: JobRun, find: Callable[[], Awaitable[T | None]], send: Callable[[], Awaitable[T]]
 ) -> T:
     """Like `Lifecycle.wait`, but also goes on from the failures that the handler has received."""

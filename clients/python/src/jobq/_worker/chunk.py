@@ -5,8 +5,6 @@ Each job passes through middleware and payload parsing separately, and then wait
 its own result. slots.py assigns jobs to chunks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

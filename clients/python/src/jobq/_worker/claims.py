@@ -9,8 +9,6 @@ of those gets a free slot meanwhile, the worker's other connection interrupts th
 clients/claim-loop.md describes the design, which all three libraries share.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

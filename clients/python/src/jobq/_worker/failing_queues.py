@@ -1,10 +1,7 @@
 """Keeps one queue whose claims fail, such as a dropped one, from starving the others."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from .._log import log
 from ..errors import ServerError
@@ -36,10 +33,7 @@ class QueueStatus:
         self.retry_at = now + self._last_pause
 
 
-Queue = TypeVar("Queue", bound=QueueStatus)
-
-
-def pause_failing_queues(
+def pause_failing_queues[Queue: QueueStatus](
     queues: Sequence[Queue], error: ServerError, claim: Callable[[Sequence[Queue]], None]
 ) -> None:
     """Handles a claim that failed with `error`, by pausing the queues that are at fault.
@@ -55,7 +49,7 @@ def pause_failing_queues(
             queue.pause(now)
 
 
-def _find_failing_queues(
+def _find_failing_queues[Queue: QueueStatus](
     queues: Sequence[Queue], error: ServerError, claim: Callable[[Sequence[Queue]], None]
 ) -> None:
     """Bisects a failed claim, and sets `last_error` for the queues that still fail on their own."""

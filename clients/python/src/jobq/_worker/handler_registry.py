@@ -1,7 +1,5 @@
 """Selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ The status is 503 while the worker is unhealthy. /live always returns 200, becau
 worker does not fix a database outage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Runs jobs one at a time inside a test's transaction."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

@@ -5,8 +5,6 @@ why the real one was dropped. A child job dies instead, because its parent needs
 a batch member whose result is too large, since that result was not returned by accident.
 """
 
-from __future__ import annotations
-
 import logging
 
 from .. import _text

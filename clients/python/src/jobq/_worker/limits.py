@@ -1,7 +1,5 @@
 """Stops a worker when its queues are empty, or it reaches its job or memory limit."""
 
-from __future__ import annotations
-
 import sys
 
 from .._job.run import JobRun

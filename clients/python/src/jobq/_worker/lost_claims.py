@@ -3,8 +3,6 @@
 This releases their jobs, which would otherwise count a crash when the leases expire.
 """
 
-from __future__ import annotations
-
 import os
 import time
 

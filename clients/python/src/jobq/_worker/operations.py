@@ -1,7 +1,5 @@
 """Represents a worker's pending writes, and sends them in batches."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Refuses to run a worker in a process whose threads are monkey-patched into greenlets."""
 
-from __future__ import annotations
-
 import queue
 import threading
 

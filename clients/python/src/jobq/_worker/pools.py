@@ -3,8 +3,6 @@
 With more slots than connections, jobs would spend their timeout waiting for the pool.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

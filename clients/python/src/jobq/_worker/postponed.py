@@ -3,8 +3,6 @@
 All of a worker's jobs share one connection for updates, so no call may wait long for a lock.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Hashable

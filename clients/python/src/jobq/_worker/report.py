@@ -1,7 +1,5 @@
 """Reports the worker's status to the jobq.workers view, so that idle workers are visible too."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

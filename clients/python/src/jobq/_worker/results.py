@@ -6,8 +6,6 @@ immediately, and a busy one in large batches. If a statement fails because of on
 by action and then bisected, so that the other jobs are unaffected.
 """
 
-from __future__ import annotations
-
 import collections
 import concurrent.futures
 import contextlib
@@ -397,7 +395,7 @@ class ResultWriter(threading.Thread):
         wait_id = self._take_interrupt() if is_compact(batch) else None
         try:
             return send_batch(self.connection, batch, lock_timeout, wait_id)
-        except (ConnectionLost, ServerError):
+        except ConnectionLost, ServerError:
             if wait_id is not None:
                 self._waits_to_interrupt.add(wait_id)  # the request may not have arrived
             raise

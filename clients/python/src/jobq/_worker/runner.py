@@ -1,7 +1,5 @@
 """Runs a handler in the event loop or in a thread, and determines the job's outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

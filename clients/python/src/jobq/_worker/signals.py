@@ -1,7 +1,5 @@
 """Turns SIGTERM and SIGINT into a worker shutdown, when the program opts in."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

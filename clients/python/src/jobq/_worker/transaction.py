@@ -3,8 +3,6 @@
 This makes its steps, waits and completion atomic with its other writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

@@ -4,18 +4,14 @@ Updates are flushed periodically, and along with any other operation on the job.
 they stay in the job's bounded buffer.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from .._job.actions import Action
 from .._job.run import JobRun
 from .operations import Operation
-
-T = TypeVar("T")
 
 FLUSH_INTERVAL = 0.1  # seconds between periodic flushes
 PROGRESS_INTERVAL = 1.0  # seconds between a job's progress updates
@@ -42,7 +38,7 @@ def split_update(update: Operation) -> list[Operation]:
     return [_log_update(update.run, first, seq - len(second)), _log_update(update.run, second, seq)]
 
 
-def _split_by_size(items: Iterable[T], size_of: Callable[[T], int], limit: int) -> list[list[T]]:
+def _split_by_size[T](items: Iterable[T], size_of: Callable[[T], int], limit: int) -> list[list[T]]:
     """Splits items into consecutive slices, starting a new slice whenever one reaches `limit`."""
     slices: list[list[T]] = []
     size = limit

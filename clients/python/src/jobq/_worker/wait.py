@@ -1,7 +1,5 @@
 """Lets any thread end a statement that is waiting for a job."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The `Worker` class, which starts the worker's components and coordinates their shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -6,8 +6,6 @@ postponing its bindings, and delete other queues' expired bindings. A temporary 
 when its binding to the unnamed exchange expires.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import json

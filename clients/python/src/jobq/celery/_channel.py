@@ -1,13 +1,11 @@
 """The kombu channel, which declares queues, publishes messages and delivers them to consumers."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools
 import logging
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from amqp.protocol import queue_declare_ok_t
 from kombu import serialization
@@ -35,7 +33,6 @@ from ._transaction import connection_for_task
 if TYPE_CHECKING:
     from ._receiver import Receiver
 
-T = TypeVar("T")
 log = logging.getLogger("jobq")
 
 DEFAULT_PRIORITY = 1000  # jobq's default; lower numbers start first
@@ -112,7 +109,7 @@ class Channel(virtual.Channel):
         self._consumed_queues: set[str] = set()  # all queues that have had a consumer
         self._prefetch_count = 0
 
-    def _run(self, plan: drivers.QueryPlan[T], db: object = None) -> T:
+    def _run[T](self, plan: drivers.QueryPlan[T], db: object = None) -> T:
         return cast(T, drivers.run_plan(db or self.connection.session, plan))
 
     def _query_value(self, sql: str, *values: str | None) -> str | None:

@@ -1,7 +1,5 @@
 """The error text that is stored for a failed Celery task."""
 
-from __future__ import annotations
-
 import itertools
 import re
 

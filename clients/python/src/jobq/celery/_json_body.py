@@ -5,8 +5,6 @@ therefore includes `key_order`, a JSON string that has the body's structure and 
 values.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import re
@@ -42,7 +40,7 @@ def encode(message: dict[str, Any]) -> bool:
     try:
         value = _parse(body if isinstance(body, str) else body.decode())
         key_order = _extract_key_order(value, 0)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     message.update(body=value, key_order=json.dumps(key_order))
     message["properties"]["body_encoding"] = "json"
@@ -91,7 +89,8 @@ def _restore_key_order(value: Any, key_order: Any) -> Any:
     if not key_order or type(value) is not type(key_order):
         return value
     if type(value) is list:
-        return list(map(_restore_key_order, value, itertools.chain(key_order, itertools.repeat(0))))
+        orders = itertools.chain(key_order, itertools.repeat(0))
+        return list(map(_restore_key_order, value, orders, strict=False))
     return {
         key: _restore_key_order(value[key], key_order.get(key))
         for key in key_order | value

@@ -1,7 +1,5 @@
 """Converts between kombu messages and jobs, and enqueues and revokes tasks."""
 
-from __future__ import annotations
-
 import datetime
 import hashlib
 import secrets
@@ -69,7 +67,7 @@ def _parse_eta(headers: Mapping[str, Any]) -> datetime.datetime | None:
     """Returns the task's ETA. Returns None for a naive or invalid one, leaving it to Celery."""
     try:
         eta = datetime.datetime.fromisoformat(headers.get("eta"))  # type: ignore[arg-type]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     return eta if eta.tzinfo else None
 

@@ -1,7 +1,5 @@
 """Rejects options meant for other brokers instead of silently ignoring them."""
 
-from __future__ import annotations
-
 import select
 import sys
 from typing import Any

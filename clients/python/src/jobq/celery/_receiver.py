@@ -5,8 +5,6 @@ automatically, so a server restart doesn't restart Celery's consumer, and runnin
 leases.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import logging

@@ -5,8 +5,6 @@ connections. The server keeps one report per worker name, so separate reports wo
 other.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 

@@ -4,8 +4,6 @@ Where Celery has no setting or signal, this module patches its objects: the revo
 transports that can mingle, request methods, and the prefork buffer.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import os
@@ -52,7 +50,7 @@ class Delivery(JobRun):
 
         try:
             state.revoked.add(self.payload["headers"]["id"])
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             self.log(
                 logging.INFO, "was cancelled, but cannot be revoked because it is not a Celery task"
             )

@@ -1,7 +1,5 @@
 """The blocking connection that a transport uses to declare queues and publish messages."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Stops a worker that would record failed tasks as completed jobs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -6,8 +6,6 @@ sockets can stay patched, because gevent gives each real thread its own event lo
 because a program may patch late.
 """
 
-from __future__ import annotations
-
 import _thread
 import contextlib
 import os

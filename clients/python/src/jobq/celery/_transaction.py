@@ -1,7 +1,5 @@
 """Chooses the connection to enqueue a task on, so that it joins the application's transaction."""
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import sys

@@ -1,7 +1,5 @@
 """The kombu transport, which holds the state shared by a connection's channels."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """The backend: enqueues tasks on Django's connection, and reads their results."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import datetime

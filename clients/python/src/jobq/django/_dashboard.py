@@ -1,7 +1,5 @@
 """Adapts the dashboard to Django."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import logging

@@ -1,7 +1,5 @@
 """Runs Django tasks through a single catch-all handler, and sends the task signals."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

@@ -4,8 +4,6 @@ Django's `run_with_reloader` adds a parent process that kills its child on SIGTE
 keep graceful shutdowns, we use only Django's file watcher and stay in a single process.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import os

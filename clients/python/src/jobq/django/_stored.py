@@ -1,7 +1,5 @@
 """Converts task errors to and from the text stored with a job."""
 
-from __future__ import annotations
-
 import re
 import traceback
 

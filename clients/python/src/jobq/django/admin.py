@@ -1,7 +1,5 @@
 """Read-only admin pages. They paginate with `jobq.list_jobs`, which avoids counting rows."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

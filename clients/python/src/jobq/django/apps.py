@@ -1,7 +1,5 @@
 """The app config, which creates queues after `migrate` and empties them after `flush` in tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.apps import AppConfig

@@ -3,8 +3,6 @@
 They require a test database, in which the `jobq.test` setting is on.
 """
 
-from __future__ import annotations
-
 from django.db import connections
 
 from .._text import Interval

@@ -1,7 +1,5 @@
 """Lets a child process load the worker's jobs and middleware by importing them."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import os

@@ -4,8 +4,6 @@ The child has its own process group and ignores SIGTERM and SIGINT, so only the 
 a handler stops. If the worker dies, the whole group is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

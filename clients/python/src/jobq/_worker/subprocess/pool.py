@@ -7,8 +7,6 @@ Each child is a fresh interpreter that imports the application. A slot only open
 ready, so that startup time does not count against a job.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib
@@ -233,7 +231,7 @@ class ProcessPool:
         while not self._closed:
             try:
                 problem = process.receive()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 problem = f"it {process.kill()}"
             if problem:
                 raise ChildProcessError(problem)
@@ -250,7 +248,7 @@ class ProcessPool:
         try:
             outcome = process.run_job(run)
             process.is_idle = True
-        except (EOFError, OSError):
+        except EOFError, OSError:
             exit_reason = process.kill()
             outcome = outcome_from_error(
                 run, ChildProcessError(f"the handler process {exit_reason}")
@@ -268,7 +266,7 @@ class ProcessPool:
         try:
             while process.is_logging:
                 process.is_logging = process.receive() != ("logged",)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             process.is_idle = False
         if process.is_idle and not process.over_memory_limit:
             self._idle.put(process)
