@@ -13,8 +13,9 @@
 # The server has default settings, plus pg_stat_statements to count the buffers.
 set -euo pipefail
 CDPATH='' cd "$(dirname "$0")/.."
-bash scripts/install-deps.sh demo
+bash scripts/install-deps.sh demo venv
 . scripts/lib/server.sh
+. scripts/lib/packages.sh
 JOBQ_PRELOAD=jobq,pg_stat_statements jobq_start pg_stat_statements.track_planning=on
 
 build()
@@ -27,4 +28,5 @@ build()
 jobq_sql 'CREATE ROLE ops LOGIN; CREATE EXTENSION pg_stat_statements'
 build young 1
 build aged "${SCALE:-100}"
-PYTHONPATH=clients/python/src:test/docs "$PYTHON" -B bench/aged/measure.py
+install_venv "$CLIENTS_DIR/demo" examples/demo/requirements.txt
+PYTHONPATH=clients/python/src:test/docs "$CLIENTS_DIR/demo/bin/python" -B bench/aged/measure.py

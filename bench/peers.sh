@@ -44,7 +44,7 @@ out=${OUT:-doc/internals}
 mkdir -p "$out"
 [ "$mode" != report ] || exec "$python" bench/peers/report.py "$results" "$out"
 
-bash scripts/install-deps.sh demo
+bash scripts/install-deps.sh demo libraries
 bash bench/peers/install.sh
 # Reload the paths, because Redis's library directory exists only after installation.
 . bench/peers/paths.sh

@@ -7,7 +7,8 @@
 # packages, without starting a database server. If PG_CONFIG is set, root is not required: we check
 # for a compiler and install the Python modules in the user's cache, and tests that need anything
 # else are skipped. PG_CONFIG is required on systems where apt cannot provide the packages, such as
-# Ubuntu 22.04.
+# Ubuntu 22.04. Debian's Python, Node.js and Go are too old for the libraries, so the user has to
+# provide those for the sets that need them.
 set -u
 here=$(dirname "$0")
 # shellcheck source=scripts/lib/platform.sh
@@ -22,6 +23,8 @@ mapfile -t sets < <(printf '%s\n' "${@:-demo}" | sort -u)
 export DEBIAN_FRONTEND=noninteractive
 # shellcheck source=scripts/lib/go.sh
 . "$here/lib/go.sh"
+# shellcheck source=scripts/lib/runtimes.sh
+. "$here/lib/runtimes.sh"
 
 CREATECLUSTER_FILE=/etc/postgresql-common/createcluster.d/jobq.conf
 POLICY_FILE=/usr/sbin/policy-rc.d
@@ -68,7 +71,7 @@ has_recent_apt()
 cannot_install()
 {
 	jobq_unsupported "cannot install the dependencies on $(os_release PRETTY_NAME): $1." \
-		'Install PostgreSQL 15 or later with its headers, Python 3.11 or later, gcc and make.' \
+		"Install PostgreSQL 15 or later with its headers, Python $JOBQ_PYTHON or later, gcc and make." \
 		"Then set PG_CONFIG to that server's pg_config, and run the command again without root."
 }
 
@@ -83,15 +86,18 @@ require_offered()
 	[ ${#unknown[@]} = 0 ] || cannot_install "apt cannot find ${unknown[*]}"
 }
 
-is_recent_python()
-{
-	"$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
-}
-
 require_python()
 {
-	is_recent_python python3 ||
-		jobq_unsupported 'this command requires python3 in PATH to be Python 3.11 or later.'
+	jobq_has_python || jobq_unsupported \
+		"this command requires python3 in PATH to be Python $JOBQ_PYTHON or later." \
+		'The Python that ships with Debian 12 and 13 is too old. See https://www.python.org/downloads/.'
+	python3 -c 'import ensurepip' 2>/dev/null || lacks "Python's venv module is missing" python3-venv
+}
+
+require_node()
+{
+	jobq_has_node || die "this command requires node in PATH to be Node.js $JOBQ_NODE or later.
+The Node.js that ships with Debian 12 and 13 is too old. See https://nodejs.org/en/download."
 }
 
 require_pg_config()
@@ -210,7 +216,8 @@ need_tests()
 	need prometheus-postgres-exporter test -x /usr/bin/prometheus-postgres-exporter
 }
 
-# Set "missing" to the packages that the requested sets need but that are not installed.
+# Set "missing" to the packages that the requested sets need but that are not installed. Also set
+# needs_python and needs_node if they need those runtimes.
 list_missing()
 {
 	local set gem
@@ -221,8 +228,12 @@ list_missing()
 			dev) need_build ;;
 			quickstart)
 				need_build
-				need_module venv ensurepip
+				needs_python=1
 				;;
+			toolchains)
+				needs_python=1
+				needs_node=1
+				;&
 			go)
 				need_go
 				need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
@@ -240,13 +251,13 @@ list_missing()
 				need cppcheck command -v cppcheck
 				need perltidy command -v perltidy
 				need_go
-				need npm command -v npm
+				needs_node=1
 				need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
-				need_module venv ensurepip
+				needs_python=1
 				;;
-			venv) need_module venv ensurepip ;;
+			venv) needs_python=1 ;;
 			airflow)
-				need_module venv ensurepip
+				needs_python=1
 				need curl command -v curl
 				need procps command -v pgrep
 				;;
@@ -264,8 +275,8 @@ list_missing()
 				need curl command -v curl
 				;;
 			targets)
-				need_module venv ensurepip
-				need npm command -v npm
+				needs_python=1
+				needs_node=1
 				need_go
 				need default-jdk-headless command -v javac
 				need maven command -v mvn
@@ -291,9 +302,8 @@ list_missing()
 				;&
 			node)
 				need_tests
-				need_module venv ensurepip
-				need nodejs command -v node
-				need npm command -v npm
+				needs_python=1
+				needs_node=1
 				;;
 			patroni)
 				need patroni command -v patroni
@@ -304,15 +314,15 @@ list_missing()
 			servers)
 				need_server
 				need_go
-				need_module venv ensurepip
-				need npm command -v npm
+				needs_python=1
+				needs_node=1
 				need procps command -v pgrep
 				;;
 			releases)
 				need_build
 				need git command -v git
-				need_module venv ensurepip
-				need npm command -v npm
+				needs_python=1
+				needs_node=1
 				need_go
 				;;
 			git) need git command -v git ;;
@@ -320,14 +330,14 @@ list_missing()
 				need_server
 				need git command -v git
 				need unzip command -v unzip
-				need_module venv ensurepip
-				need npm command -v npm
+				needs_python=1
+				needs_node=1
 				need_go
 				;;
 			site)
-				need_module venv ensurepip
-				need npm command -v npm
-				need golang-go command -v go
+				needs_python=1
+				needs_node=1
+				need_go
 				;;
 			run)
 				need_server
@@ -336,12 +346,12 @@ list_missing()
 			serve)
 				need_server
 				need_web_headers
-				need_module venv ensurepip
+				needs_python=1
 				;;
 			mounts)
 				need_tests
 				need_go
-				need_module venv ensurepip
+				needs_python=1
 				need_module pytest-xdist xdist
 				;&
 			dashboard)
@@ -352,7 +362,7 @@ list_missing()
 				need_module selenium
 				need_module pytest
 				need libfaketime compgen -G "/usr/lib/*/faketime/libfaketimeMT.so.1"
-				need npm command -v npm
+				needs_node=1
 				;;
 			sanitize)
 				need_tests
@@ -401,19 +411,17 @@ install_in_cache()
 	command -v "$PYTHON" >/dev/null || lacks "$PYTHON is not installed" "${PYTHON##*/}"
 	if [ "${sets[*]}" = quickstart ]; then
 		require_python
-		python3 -c 'import ensurepip' 2>/dev/null || lacks "Python's venv module is missing" python3-venv
 		return 0
 	fi
 	if [ "${sets[*]}" = serve ] && [ -n "$v" ]; then
 		missing=()
 		need_web_headers
-		need python3-venv "$PYTHON" -c 'import ensurepip'
 		[ ${#missing[@]} = 0 ] || lacks "the dashboard demo requires ${missing[*]}" "${missing[@]}"
 	fi
 	[[ ${sets[*]} == @(demo|serve) ]] || modules=psycopg,psycopg2,croniter,hypothesis
-	is_recent_python "$PYTHON" && "$PYTHON" -c "import $modules" 2>/dev/null && return 0
+	[ "${sets[*]}" != serve ] || require_python
+	jobq_is_at_least 3.11 "$PYTHON" && "$PYTHON" -c "import $modules" 2>/dev/null && return 0
 	require_python
-	python3 -c 'import ensurepip' 2>/dev/null || lacks "Python's venv module is missing" python3-venv
 	echo "installing $modules into $JOBQ_CACHE/python" >&2
 	if ! { python3 -m venv "$JOBQ_CACHE/python" &&
 		with_progress 'pip install' true \
@@ -485,10 +493,12 @@ elif [ -n "${PG_CONFIG:-}" ]; then
 elif ! has_recent_apt; then
 	list_missing
 	[ ${#missing[@]} = 0 ] || cannot_install 'this requires Debian 12+ or Ubuntu 24.04+'
-	[ "${sets[*]}" = dev ] || require_python
+	[ "${sets[*]}" = dev ] || jobq_is_at_least 3.11 python3 || require_python
 else
 	list_missing
 	require_offered
 	[ ${#missing[@]} = 0 ] || lacks "these Debian packages are missing: ${missing[*]}
 To use an existing PostgreSQL installation, set PG_CONFIG to its pg_config." "${missing[@]}"
 fi
+[ -z "${needs_python:-}" ] || require_python
+[ -z "${needs_node:-}" ] || require_node

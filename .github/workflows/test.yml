@@ -33,6 +33,9 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           fetch-depth: 0 # the update test starts from the latest tag
+      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+        with:
+          python-version: '3.15'
       - run: bash test/check.sh quick tap-long sql-long
       # ARM has weaker memory ordering than x86-64, and ordering bugs show up only under load.
       - if: runner.arch == 'ARM64'
@@ -52,14 +55,15 @@ jobs:
           fetch-depth: 0 # the releases suite builds earlier commits
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: '1.26' # upgrade together with golangci-lint in scripts/lint/lint.sh
+          go-version: '1.27' # upgrade together with golangci-lint in scripts/lint/lint.sh
           check-latest: true
           cache: false
-      # Debian 12's Node.js 18 would skip the bundlers suite and part of lint.
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
-          node-version: '20'
-      # Its Python 3.11 would skip Django 6, unless micromamba can install a newer Python.
+          node-version: '26'
+      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+        with:
+          python-version: '3.15'
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
       - run: git config --global --add safe.directory "$PWD"
       - run: bash test/check.sh more spin
@@ -76,6 +80,9 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           fetch-depth: 0 # the update test starts from the latest tag
+      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+        with:
+          python-version: '3.15'
       - run: git config --global --add safe.directory "$PWD"
       - run: bash test/cassert.sh
 
@@ -92,8 +99,14 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: '1.26'
+          go-version: '1.27'
           cache: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: '26'
+      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+        with:
+          python-version: '3.15'
       # A skipped suite passes no tests, so this fails if the image lacks Citus.
       - run: bash test/check.sh citus
 

@@ -28,13 +28,10 @@ part()
 	fi
 }
 
-# Install the latest Node.js first, because npm picks versions compatible with the running Node.js.
 install_node()
 {
-	mkdir -p "$PEERS_DIR/node" "$PEERS_DIR/new-node"
-	echo '{ "private": true }' | tee "$PEERS_DIR/node/package.json" >"$PEERS_DIR/new-node/package.json"
-	npm install --prefix "$PEERS_DIR/new-node" --no-audit --no-fund node@latest
-	export PATH=$PEERS_DIR/new-node/node_modules/node/bin:$PATH
+	mkdir -p "$PEERS_DIR/node"
+	echo '{ "private": true }' >"$PEERS_DIR/node/package.json"
 	npm install --prefix "$PEERS_DIR/node" --no-audit --no-fund \
 		pg@latest ioredis@latest graphile-worker@latest pg-boss@latest bullmq@latest \
 		@dbos-inc/dbos-sdk@latest
@@ -42,9 +39,9 @@ install_node()
 
 install_python()
 {
-	"${PYTHON:-python3}" -m venv --clear "$PEERS_DIR/python"
+	python3 -m venv --clear "$PEERS_DIR/python"
 	"$PEERS_DIR/python/bin/pip" install --no-input 'psycopg[binary,pool]' procrastinate pgmq matplotlib \
-		pydantic django 'django-tasks; python_version < "3.12"' django-tasks-db dbos \
+		pydantic django django-tasks-db dbos \
 		'celery[redis]' 'dramatiq[redis]' hiredis
 }
 

@@ -12,7 +12,7 @@ import time
 HERE = pathlib.Path(__file__).parent
 PEERS_DIR = pathlib.Path(os.environ["PEERS_DIR"])
 COMMANDS = {
-    "node": [PEERS_DIR / "new-node/node_modules/node/bin/node", HERE / "node/main.js"],
+    "node": ["node", HERE / "node/main.js"],
     "python": [PEERS_DIR / "python/bin/python", HERE / "python/main.py"],
     "django": [PEERS_DIR / "python/bin/python", HERE / "python/main.py"],
     "go": [PEERS_DIR / "go/peers"],

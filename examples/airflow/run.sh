@@ -63,6 +63,8 @@ is_true()
 	[ "$(jobq_sql "SELECT $1")" = t ]
 }
 
+# Airflow doesn't support Python 3.15 yet.
+python3() { "python$(<examples/airflow/.python-version)" "$@"; }
 install_venv "$CLIENTS_DIR/airflow" examples/airflow/requirements.txt || exit 1
 jobq_start fsync=off
 jobq_sql 'CREATE EXTENSION IF NOT EXISTS jobq' || exit 1

@@ -1,6 +1,6 @@
 # Image with the dashboard and the demo application, used by compose.yaml. Build it from the
 # repository root.
-ARG BASE=debian:13-slim
+ARG BASE=python:3.15-slim
 
 FROM ${BASE} AS build
 RUN apt-get update \
@@ -11,7 +11,7 @@ RUN make -C /web -B -j"$(nproc)" jobq-web
 FROM ${BASE}
 # Use a pattern, because the libmicrohttpd package name varies between Debian releases.
 RUN apt-get update \
-	&& apt-get install -y --no-install-recommends libpq5 '?name(^libmicrohttpd12)' python3-venv socat \
+	&& apt-get install -y --no-install-recommends libpq5 '?name(^libmicrohttpd12)' socat \
 	&& rm -rf /var/lib/apt/lists/*
 COPY examples/demo/requirements.txt /jobq/
 RUN python3 -m venv /venv && /venv/bin/pip install --no-cache-dir --no-deps -r /jobq/requirements.txt

@@ -31,17 +31,27 @@ install_once()
 	echo "$stamp" >"$directory/stamp"
 )
 
+# Resolve the interpreter's path, so that the server's OS user can run it even if a version manager
+# links to it from root's home directory.
 fill_venv()
 {
-	"${PYTHON:-python3}" -m venv "$1" &&
+	"$(realpath "$(python3 -c 'import sys; print(sys.executable)')")" -m venv "$1" &&
 		"$1/bin/pip" install --no-input --no-deps --no-compile --only-binary :all: -r "$2"
 }
 
-# install_venv DIRECTORY REQUIREMENTS: create a virtual environment. REQUIREMENTS must pin every
-# package, including transitive dependencies. If any entry has a hash, pip requires hashes for all.
+# install_venv DIRECTORY REQUIREMENTS: create a virtual environment for the python3 in PATH.
+# REQUIREMENTS must pin every package, including transitive dependencies. If any entry has a hash,
+# pip requires hashes for all.
 install_venv()
 {
-	install_once "$1" "$("${PYTHON:-python3}" -VV && cat "$2")" fill_venv "$1" "$2"
+	install_once "$1" "$(python3 -VV && cat "$2")" fill_venv "$1" "$2"
+}
+
+# prefer_packages DIRECTORY REQUIREMENTS: like install_venv, but add the packages to PYTHONPATH,
+# where they override those of any other environment.
+prefer_packages()
+{
+	install_venv "$1" "$2" && PYTHONPATH+=:$(echo "$1"/lib/*/site-packages)
 }
 
 fill_npm()

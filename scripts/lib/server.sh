@@ -11,7 +11,8 @@
 #	jobq_stop [fast|immediate]      stop the server
 #	jobq_restart [fast|immediate]   restart the server
 #
-# PG_CONFIG selects the PostgreSQL installation, and PYTHON selects the interpreter for the tests.
+# PG_CONFIG selects the PostgreSQL installation. PYTHON selects the interpreter for the test scripts,
+# which also work with Debian's. Programs that use the Python library run on the python3 in PATH.
 # On exit, we stop all servers and remove the directory (set JOBQ_KEEP=1 to keep it). A script that
 # sets its own EXIT trap must call jobq_cleanup from it.
 

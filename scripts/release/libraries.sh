@@ -8,7 +8,7 @@ mkdir "$work/node"
 tar -ch -C clients/node --exclude=node_modules --exclude=./dist . | tar -x -C "$work/node"
 (cd "$work/node" && npm ci --no-workspaces && npm run build && npm pack --pack-destination "$out")
 
-"${PYTHON:-python3}" -m venv "$work/venv"
+python3 -m venv "$work/venv"
 "$work/venv/bin/pip" install --quiet --disable-pip-version-check flit==4.2.0
 cp -RL clients/python "$work/python"
 (cd "$work/python" && "$work/venv/bin/flit" build --no-use-vcs)

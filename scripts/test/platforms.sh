@@ -94,8 +94,8 @@ new_linux 0 PRETTY_NAME=Mint VERSION_CODENAME=vera UBUNTU_CODENAME=jammy
 stub make true
 check 'with PG_CONFIG, an old distribution works without apt' \
 	env PATH="$bin" PG_CONFIG="$pg_config" bash scripts/install-deps.sh dev
-stub python3 'exec /usr/bin/python3 -c "import sys; sys.version_info = (3, 10); $2"'
-PG_CONFIG=$pg_config PYTHON=python3 check 'Python 3.10' stops 'Python 3.11' \
+stub python3 'echo Python 3.10.12'
+PG_CONFIG=$pg_config PYTHON=python3 check 'Python 3.10' stops 'Python 3.14' \
 	'bash '{examples/demo.sh,test/check.sh,'scripts/install-deps.sh quickstart'}
 stub pg_config 'echo PostgreSQL 14.19'
 PG_CONFIG=pg_config check 'PostgreSQL 14' stops 'PostgreSQL 15 or later' "${commands[@]}"

@@ -9,6 +9,8 @@
 set -u
 CDPATH='' cd "$(dirname "$0")/../.." || exit 1
 . scripts/lib/server.sh
+. scripts/lib/packages.sh
+. scripts/lib/runtimes.sh
 suite=$1
 shift
 
@@ -100,6 +102,11 @@ case $suite in
 		run=(pgtap "${files[@]}")
 		;;
 	tap | tap-long)
+		# This test runs the Python library, and is skipped without a Python that supports it.
+		if [[ ${files[*]} == *071_extension_update* ]] && jobq_has_python; then
+			install_venv "$JOBQ_CACHE/update-test" scripts/requirements.txt || exit 1
+			PYTHON=$JOBQ_CACHE/update-test/bin/python
+		fi
 		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=${files[*]}")
 		;;
 esac

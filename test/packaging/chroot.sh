@@ -3,13 +3,14 @@
 # Debian system. Run as root on Debian. test/check.sh also uses this to test other PostgreSQL
 # versions.
 #
-#	chroot.sh [-w | -e] [-k] [-n] [-g] [-f FILE]... [-d RELEASE | -p VERSION] [COMMAND...]
+#	chroot.sh [-w | -e] [-k] [-n] [-t] [-f FILE]... [-d RELEASE | -p VERSION] [COMMAND...]
 #
 #	-w          use the working tree instead of HEAD
 #	-e          leave /jobq empty, to test without a checkout
 #	-k          keep the chroot and print its path
 #	-n          rebuild the base system even if it is cached
-#	-g          copy the host's Go to /opt/go, which is not in PATH
+#	-t          copy the host's Go, Node.js and Python, and link them in /opt/bin, which is not
+#	            in PATH
 #	-f FILE     copy this file to the same path in the chroot
 #	-d RELEASE  Debian release: bookworm (12) or trixie (13); defaults to the host's
 #	-p VERSION  use the Debian release that ships PostgreSQL 15, 17, 18 or 19. The test
@@ -54,17 +55,17 @@ working_tree=
 empty=
 keep=
 new=
-with_go=
+with_toolchains=
 version=
 files=(/etc/pip.conf /etc/npmrc)
 release=
-while getopts wekngf:d:p: opt; do
+while getopts wekntf:d:p: opt; do
 	case $opt in
 		w) working_tree=1 ;;
 		e) empty=1 ;;
 		k) keep=1 ;;
 		n) new=1 ;;
-		g) with_go=1 ;;
+		t) with_toolchains=1 ;;
 		d) release=$OPTARG ;;
 		p) version=$OPTARG ;;
 		f)
@@ -258,8 +259,16 @@ if [ -n "$install" ]; then
 	save_base "$base"
 fi
 
-if [ -n "$with_go" ]; then
-	bash scripts/install-deps.sh go && cp -RL "$(go env GOROOT)" "$root/opt/go" || exit 1
+if [ -n "$with_toolchains" ]; then
+	bash scripts/install-deps.sh toolchains && mkdir "$root/opt/bin" &&
+		cp -RL "$(go env GOROOT)" "$root/opt/go" &&
+		cp -RH "$(python3 -c 'import sys; print(sys.base_prefix)')" "$root/opt/python" &&
+		cp "$(node -p process.execPath)" "$root/opt/bin/" &&
+		cp -RH "$(dirname "$(node -p process.execPath)")/../lib/node_modules/npm" "$root/opt/npm" &&
+		ln -s ../go/bin/go ../python/bin/python3 "$root/opt/bin/" &&
+		ln -s python3 "$root/opt/bin/python" &&
+		ln -s ../npm/bin/npm-cli.js "$root/opt/bin/npm" &&
+		ln -s ../npm/bin/npx-cli.js "$root/opt/bin/npx" || exit 1
 fi
 
 failed=0

@@ -3,7 +3,7 @@
 # new Debian root, from a directory that has the files, the two pages and a few test helpers.
 set -eu -o pipefail
 . test/lib/blocks.sh
-export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PATH=/opt/go/bin:$PATH
+export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PATH=/opt/bin:$PATH
 
 quiet()
 {
@@ -19,7 +19,7 @@ echo "listen_addresses = ''" >/etc/postgresql-common/createcluster.d/jobq.conf
 # There is no init system, so let the server start on installation, as on a user's machine.
 printf '#!/bin/sh\n' | install /dev/stdin /usr/sbin/policy-rc.d
 quiet apt-get update
-quiet apt-get install -y ca-certificates curl npm python-is-python3 python3-venv sudo
+quiet apt-get install -y ca-certificates curl libatomic1 sudo # Node.js needs libatomic
 {
 	blocks doc/operations/installation.md 'Download a release' shell |
 		sed "s#^release=.*#release=file://$PWD/files#; s/amd64/$(dpkg --print-architecture)/; /^git clone/d"

@@ -46,8 +46,8 @@ grep -qxF "Project-URL: Source, $RELEASE_URL" "$work/METADATA"
 ! grep -P '\]\((?!https:)' "$work/METADATA" "$work/package/README.md" || jobq_die 'these links are dead'
 
 echo '== Debian packages'
-quiet bash test/packaging/chroot.sh -w -g -p 17 "cp -a /jobq /var/tmp && cd /var/tmp &&
-	PATH=/opt/go/bin:\$PATH bash jobq/scripts/release/debian.sh out && tar -c -C out . >&3" 3>"$work/debs.tar"
+quiet bash test/packaging/chroot.sh -w -t -p 17 "cp -a /jobq /var/tmp && cd /var/tmp &&
+	PATH=/opt/bin:\$PATH bash jobq/scripts/release/debian.sh out && tar -c -C out . >&3" 3>"$work/debs.tar"
 tar -xf "$work/debs.tar" -C "$out"
 
 echo '== publishing'
@@ -69,5 +69,5 @@ cp -r "$work/modules/cache/download" "$download/go-proxy"
 
 cp --parents doc/get-started/tutorial.md doc/operations/installation.md test/lib/blocks.sh \
 	test/docs/{commands,pages,prelude/serves_dashboard}.py test/packaging/{dist-install.sh,tutorial.py} "$download"
-bash test/packaging/chroot.sh -e -g -d trixie -f "$download" \
+bash test/packaging/chroot.sh -e -t -d trixie -f "$download" \
 	"cd $download && bash test/packaging/dist-install.sh $module"

@@ -40,7 +40,7 @@ has_licenses()
 # Build a stand-in for the official image from Debian's PostgreSQL 17, adding the two things our
 # Dockerfile relies on: PG_MAJOR and a version-independent postgresql.conf.sample. It includes Go
 # and CA certificates, so that it can double as the Go image.
-root=$(bash test/packaging/chroot.sh -w -k -g -p 17 \
+root=$(bash test/packaging/chroot.sh -w -k -t -p 17 \
 	'apt-get update && apt-get install -y ca-certificates' | sed -n 's/^kept: //p')
 [ -n "$root" ] || die 'could not create the base system'
 mv "$root/jobq" "$store/jobq"
@@ -50,7 +50,7 @@ base=$(buildah from scratch)
 buildah copy -q "$base" "$root" / >/dev/null
 buildah config --env PG_MAJOR=17 --env PATH=/usr/lib/postgresql/17/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$base"
 buildah commit -q "$base" jobq-base:17 >/dev/null
-buildah config --env PATH=/opt/go/bin:/usr/bin:/bin "$base"
+buildah config --env PATH=/opt/bin:/usr/bin:/bin "$base"
 buildah commit -q "$base" jobq-go >/dev/null
 export GO_IMAGE=localhost/jobq-go
 buildah rm "$base" >/dev/null

@@ -37,7 +37,7 @@ done
 
 step 'build'
 quiet apt-get update
-quiet apt-get install -y --no-install-recommends autopkgtest curl git python3-venv sudo
+quiet apt-get install -y --no-install-recommends autopkgtest curl git sudo
 work=$(mktemp -d /var/tmp/package.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
@@ -46,9 +46,9 @@ tar -c --exclude=./.git --exclude='*.o' --exclude='*.so' --exclude='*.bc' . | ta
 cd "$work"
 quiet prepare_release jobq
 rm -rf jobq/.git
-# Put Go (from "chroot.sh -g") in PATH only for the release build, since the documented installation
+# Put Go (from "chroot.sh -t") in PATH only for the release build, since the documented installation
 # must work without it.
-PATH=/opt/go/bin:$PATH quiet bash jobq/scripts/release/debian.sh .
+PATH=/opt/bin:$PATH quiet bash jobq/scripts/release/debian.sh .
 ls -- *.deb
 [ "$(dpkg-deb --field jobq-tools_*.deb Homepage)" = "$RELEASE_URL" ] || die 'the Homepage field is missing or wrong'
 
@@ -88,7 +88,7 @@ quiet psql -Xc "SELECT jobq.enqueue('email')"
 quiet jobq-run email --until-empty -- cat </dev/null
 completed 2 || die 'jobq-run did not complete a job'
 
-quiet python3 -m venv venv
+quiet /opt/bin/python3 -m venv venv
 (cd jobq && quiet ../venv/bin/pip install --no-cache-dir './clients/python[binary]')
 venv/bin/python first_job.py >first_job.log 2>&1 &
 worker=$!

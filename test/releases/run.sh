@@ -90,7 +90,6 @@ done < <(grep '^[0-9]' src/sql/releases.txt)
 
 jobq_build || exit 1
 . clients/python/integration/celery/install.sh
-install_django django "$PYTHON" -m venv
 build_current "$JOBQ_TMP/current" && copy_installation "$JOBQ_TMP/planted" || exit 1
 for release in "${releases[@]}"; do
 	build_release "$JOBQ_TMP/$release" "${release#*@}" || jobq_die "could not build $release"

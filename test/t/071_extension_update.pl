@@ -16,7 +16,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 need_python();
-need(run_log([ python(), '-c', 'import psycopg' ]), 'Python with psycopg 3');
+need(run_log([ 'env', '-C', 'clients/python/src', python(), '-Bc', 'import jobq' ]),
+	'a Python that can run the library');
 
 my $tmp = File::Spec->rel2abs(PostgreSQL::Test::Utils::tempdir());
 

@@ -222,7 +222,8 @@ libraries()
 {
 	eval "$(dev env)"
 	unset "${!PG@}"
-	PYTHONPATH=clients/python/src "$PYTHON" -B -c 'import os, jobq, psycopg
+	bash clients/conformance/install.sh python "$JOBQ_TMP/python" || return 1
+	"$JOBQ_TMP/python/python" -P -c 'import os, jobq, psycopg
 with psycopg.connect(os.environ["DATABASE_URL"]) as db: db.execute("SELECT jobq.enqueue(%s)", ["q"])' &&
 		(cd test/drivers/node && npm ci --silent --ignore-scripts --no-audit &&
 			node -e 'new (require("pg").Pool)({connectionString: process.env.DATABASE_URL, allowExitOnIdle: true})

@@ -61,8 +61,7 @@ BIND = {
 
 
 def bind(kind, text):
-    # Before Python 3.11, fromisoformat() doesn't accept the Z suffix.
-    return BIND[kind](text.replace("Z", "+00:00") if kind == "time" else text)
+    return BIND[kind](text)
 
 
 def call(conn, step, kept):

@@ -9,6 +9,7 @@ import os
 
 import django
 from django.conf import settings
+from django.tasks import task
 from django.core.management import call_command
 from django.db import close_old_connections, connection, transaction
 
@@ -42,11 +43,6 @@ if QUEUE in BACKENDS:
 else:
     broker = importlib.import_module(f"workloads.with_{QUEUE}")
 django.setup()
-
-if django.VERSION >= (6,):
-    from django.tasks import task
-else:
-    from django_tasks import task
 
 
 def query():

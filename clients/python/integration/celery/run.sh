@@ -11,11 +11,8 @@ CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 
 if [ "${1:-}" = --oldest ]; then
 	shift
-	oldest=$CLIENTS_DIR/celery-oldest
-	pins=clients/python/integration/celery/requirements-oldest.txt
-	install_once "$oldest" "$("$PYTHON" -VV && cat "$pins")" \
-		"$celery_python" -m pip install --no-input --no-deps --target "$oldest" -r "$pins" || exit 1
-	PYTHONPATH+=:$oldest
+	prefer_packages "$CLIENTS_DIR/celery-oldest" \
+		clients/python/integration/celery/requirements-oldest.txt || exit 1
 fi
 
 jobq_start fsync=off max_connections=200

@@ -2,8 +2,7 @@
 # Runs a small Django project's tests as a developer would: as a non-superuser with CREATEDB, on a
 # server configured as in doc/guides/testing.md. The last line of output is "N passed, N failed".
 #
-# Python 3.11 uses Django 5.2 with the django-tasks package, and later versions use Django 6. With
-# Python 3.11, the tests are repeated on Python 3.12 from conda-forge if micromamba is available.
+# The tests are repeated with the Django version in requirements-oldest.txt.
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
@@ -11,16 +10,17 @@ CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . clients/python/integration/django/install.sh
 
 project=clients/python/integration/django
+export PYTHONPATH=$PWD/clients/python/src
 
 manage()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$django_python" -B $project/manage.py "$@"
+	PGUSER=developer "$django_python" -B $project/manage.py "$@"
 }
 
 # -P prevents Python from importing the extension's jobq.so from the working directory.
 run_pytest()
 {
-	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/$project "$django_python" -BP -m pytest \
+	PGUSER=developer PYTHONPATH=$PYTHONPATH:$PWD/$project "$django_python" -BP -m pytest \
 		-q -W error -p no:cacheprovider --ds shop.settings "$@"
 }
 
@@ -39,19 +39,14 @@ test_in_parallel()
 jobq_start fsync=off jobq.test=on
 jobq_sql 'CREATE ROLE developer LOGIN CREATEDB; CREATE ROLE support ROLE developer' || exit 1
 
-install_django django "$PYTHON" -m venv
 check 'manage.py test' manage test shop --noinput --exclude-tag slow
 check 'manage.py test drops its database' nothing_is_left
 check 'pytest-django, without migrations' run_pytest --no-migrations $project/with_pytest.py
 check 'pytest-django drops its database' nothing_is_left
 test_in_parallel
 
-if [[ $(manage --version) = 5.* ]] && command -v micromamba >/dev/null; then
-	install_django django-6 micromamba create --yes --channel conda-forge python=3.12 pip --prefix
-	test_in_parallel
-elif [[ $(manage --version) = 5.* ]]; then
-	echo '# Django 6 is skipped: it needs Python 3.12, or micromamba to install that'
-fi
+prefer_packages "$CLIENTS_DIR/django-oldest" $project/requirements-oldest.txt || exit 1
+test_in_parallel
 
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]
