@@ -617,7 +617,7 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	if (PG_GETARG_BOOL(1))
 		check_not_dead_letter_queue(name, queue_id); /* fail before interrupting any handlers */
 	spi_end(&scope);
-	empty_queue(&(DropQueueState){.name = name, .id = queue_id, .force = PG_GETARG_BOOL(1)});
+	empty_queue(&(DropQueueState) {.name = name, .id = queue_id, .force = PG_GETARG_BOOL(1)});
 	spi_begin(&scope);
 	delete_queue_rows("group_setting", queue_id);
 	delete_queue_rows("handler", queue_id);

@@ -632,7 +632,7 @@ sort_in_lock_order(JobAdminState *admin, int64 *ids, int n)
 		text *key = NULL;
 
 		CHECK_FOR_INTERRUPTS();
-		jobs[i] = (JobToLock){.id = ids[i]};
+		jobs[i] = (JobToLock) {.id = ids[i]};
 		if (read_job(admin, snapshot, ids[i]))
 		{
 			jobs[i].queue_id = DatumGetInt32(slot_value(admin->job_slot, Anum_job_queue_id));
@@ -684,7 +684,7 @@ emit_status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuse
 	int64 *input_ids = arg_int64_array(fcinfo, 0, "job_ids", PG_INT64_MIN, &ninputs);
 
 	for (int i = 0; i < n; i++)
-		entries[i] = (JobStatusEntry){ids[i], statuses[i]};
+		entries[i] = (JobStatusEntry) {ids[i], statuses[i]};
 	qsort(entries, n, sizeof(JobStatusEntry), compare_status_entries);
 	result_set_init(fcinfo);
 	for (int i = 0; i < ninputs; i++)

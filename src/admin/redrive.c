@@ -123,7 +123,7 @@ restore_failure(int32 queue_id, const DeadJobOrigin *origin, JsonbValue *failure
 	lease.worker = get_json_text_field(object, "worker");
 	number =
 		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(attempt->val.numeric)));
-	store_failure_insert(&(FailureRow){
+	store_failure_insert(&(FailureRow) {
 		.job_id = origin->job_id,
 		.queue_id = queue_id,
 		.attempt = number - origin->attempts,

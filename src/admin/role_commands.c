@@ -100,7 +100,7 @@ role_commands_record_owner_change(Oid function)
 		return;
 	oldcontext = MemoryContextSwitchTo(TopMemoryContext);
 	change = palloc(sizeof(FunctionOwnerChange));
-	*change = (FunctionOwnerChange){function, old_owner};
+	*change = (FunctionOwnerChange) {function, old_owner};
 	owner_changes = lappend(owner_changes, change);
 	MemoryContextSwitchTo(oldcontext);
 }

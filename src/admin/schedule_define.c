@@ -114,9 +114,7 @@ typedef struct ExistingSchedule
 #define SCHEDULE_STATEMENT(text, code)                                                    \
 	{                                                                                     \
 		.sql = (text), .expected = (code), .force_index_scan = true, .nargs = NUM_PARAMS, \
-		.argtypes = {                                                                     \
-			SCHEDULE_PARAM_TYPES                                                          \
-		}                                                                                 \
+		.argtypes = {SCHEDULE_PARAM_TYPES}                                                \
 	}
 #define SCHEDULE_PARAM_TYPES                                                                       \
 	TEXTOID, TEXTOID, INT4OID, JSONBOID, TEXTOID, TEXTOID, TEXTOID, INTERVALOID, BOOLOID, TEXTOID, \
@@ -280,9 +278,9 @@ find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old
 	bool isnull;
 	bool exists;
 
-	*old = (ExistingSchedule){.enabled = DatumGetBool(def->values[ARG_ENABLED]),
-							  .next_run = DT_NOEND,
-							  .last_run = DT_NOBEGIN};
+	*old = (ExistingSchedule) {.enabled = DatumGetBool(def->values[ARG_ENABLED]),
+							   .next_run = DT_NOEND,
+							   .last_run = DT_NOBEGIN};
 	spi_begin(&scope);
 	if (lock)
 		schedule_lock(name);

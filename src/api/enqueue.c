@@ -48,7 +48,7 @@ enqueue_init_fcinfo(FunctionCallInfo call)
 {
 	InitFunctionCallInfoData(*call, NULL, NUM_ENQUEUE_ARGS, InvalidOid, NULL, NULL);
 	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
-		call->args[i] = (NullableDatum){.isnull = true};
+		call->args[i] = (NullableDatum) {.isnull = true};
 }
 
 /*

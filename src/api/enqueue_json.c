@@ -169,7 +169,7 @@ enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object, const char 
 			int argno = lookup_arg_position(&key, object_name, disallowed_args);
 
 			if (value.type != jbvNull || argno == ARG_PAYLOAD)
-				call->args[argno] = (NullableDatum){
+				call->args[argno] = (NullableDatum) {
 					.value = jsonb_value_to_datum(&value, enqueue_args[argno].type,
 												  NameStr(enqueue_args[argno].name))};
 		}

@@ -238,9 +238,9 @@ static NullableDatum
 get_job_cost(const EnqueueManyState *state, int job_index)
 {
 	if (state->costs == NULL)
-		return (NullableDatum){.isnull = true};
-	return (NullableDatum){.value = state->costs[job_index],
-						   .isnull = state->cost_nulls[job_index]};
+		return (NullableDatum) {.isnull = true};
+	return (NullableDatum) {.value = state->costs[job_index],
+							.isnull = state->cost_nulls[job_index]};
 }
 
 /* Fill in *input for the next job, whose position is job_index. */

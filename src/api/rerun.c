@@ -143,9 +143,9 @@ jobq_rerun(PG_FUNCTION_ARGS)
 
 		argument->value = slot_datum(lookup.row, history_arg_map[i].column, &argument->isnull);
 	}
-	call->args[ARG_QUEUE] = (NullableDatum){.value = CStringGetTextDatum(queue->name)};
-	call->args[ARG_ON_CONFLICT] = (NullableDatum){.value = CStringGetTextDatum("error")};
-	call->args[ARG_PRIORITY] = (NullableDatum){
+	call->args[ARG_QUEUE] = (NullableDatum) {.value = CStringGetTextDatum(queue->name)};
+	call->args[ARG_ON_CONFLICT] = (NullableDatum) {.value = CStringGetTextDatum("error")};
+	call->args[ARG_PRIORITY] = (NullableDatum) {
 		.value = Int32GetDatum(DatumGetInt16(slot_value(lookup.row, Anum_history_priority)))};
 	/*
 	 * Drop a jobq_origin header added by a redrive, since the copy has never failed. Keep it if it

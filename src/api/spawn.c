@@ -76,10 +76,10 @@ enqueue_child(const SpawnState *spawn, JsonbValue *element)
 						errhint("Use 'keep' to return the existing child job's ID, or 'error' to "
 								"reject duplicates.")));
 	if (call->args[ARG_QUEUE].isnull)
-		call->args[ARG_QUEUE] = (NullableDatum){.value = spawn->queue_name};
+		call->args[ARG_QUEUE] = (NullableDatum) {.value = spawn->queue_name};
 	if (call->args[ARG_PAYLOAD].isnull)
 		call->args[ARG_PAYLOAD] =
-			(NullableDatum){.value = DirectFunctionCall1(jsonb_in, CStringGetDatum("{}"))};
+			(NullableDatum) {.value = DirectFunctionCall1(jsonb_in, CStringGetDatum("{}"))};
 	return DatumGetInt64(enqueue_one(call, "spawn", false, &spawn->parent));
 }
 

@@ -113,9 +113,9 @@ apply_writes(Jsonb *writes, StringInfo response)
 		InitFunctionCallInfoData(*call, NULL, callee->nargs, InvalidOid, NULL, NULL);
 		for (int arg = 0; arg < callee->nargs; arg++)
 			call->args[arg] =
-				(NullableDatum){.value = json_to_argument(
-									getIthJsonbValueFromContainer(write->val.binary.data, arg + 1),
-									callee->types[arg])};
+				(NullableDatum) {.value = json_to_argument(
+									 getIthJsonbValueFromContainer(write->val.binary.data, arg + 1),
+									 callee->types[arg])};
 		result = callee->function(call);
 		if (callee->returns_status)
 			append_exception(response, i + 1, TextDatumGetCString(result));

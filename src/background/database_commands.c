@@ -72,22 +72,22 @@ classify_statement(Node *statement)
 	{
 		DropdbStmt *drop = (DropdbStmt *) statement;
 
-		return (DatabaseCommand){COMMAND_DROP, drop->dbname,
-								 find_statement_option(drop->options, "force") != NULL};
+		return (DatabaseCommand) {COMMAND_DROP, drop->dbname,
+								  find_statement_option(drop->options, "force") != NULL};
 	}
 	if (IsA(statement, CreatedbStmt))
 	{
 		DefElem *option = find_statement_option(((CreatedbStmt *) statement)->options, "template");
 
-		return (DatabaseCommand){COMMAND_COPY,
-								 option && option->arg ? defGetString(option) : "template1", false};
+		return (DatabaseCommand) {
+			COMMAND_COPY, option && option->arg ? defGetString(option) : "template1", false};
 	}
 	if (IsA(statement, RenameStmt) && ((RenameStmt *) statement)->renameType == OBJECT_DATABASE)
-		return (DatabaseCommand){COMMAND_RENAME, ((RenameStmt *) statement)->subname, false};
+		return (DatabaseCommand) {COMMAND_RENAME, ((RenameStmt *) statement)->subname, false};
 	if (IsA(statement, AlterDatabaseStmt) &&
 		find_statement_option(((AlterDatabaseStmt *) statement)->options, "tablespace"))
-		return (DatabaseCommand){COMMAND_MOVE, ((AlterDatabaseStmt *) statement)->dbname, false};
-	return (DatabaseCommand){.dbname = NULL};
+		return (DatabaseCommand) {COMMAND_MOVE, ((AlterDatabaseStmt *) statement)->dbname, false};
+	return (DatabaseCommand) {.dbname = NULL};
 }
 
 /* Check whether PostgreSQL will allow the current user to run the command on the database. */

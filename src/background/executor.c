@@ -341,7 +341,7 @@ claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 	delivery_desc = lookup_rowtype_tupdesc_copy(handler_delivery_type(), -1);
 	MemoryContextSwitchTo(old);
 	xact_call_begin(request.db);
-	n = claim_jobs(&request, &(DeliveryWriter){.tupstore = store, .tupdesc = delivery_desc});
+	n = claim_jobs(&request, &(DeliveryWriter) {.tupstore = store, .tupdesc = delivery_desc});
 	xact_call_end(false);
 	if (n == 0)
 	{
@@ -582,8 +582,8 @@ run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 	if (job->time_limit.usecs == 0 || limit.usecs < job->time_limit.usecs)
 		job->time_limit = limit;
 	if (role_session_clamp_timeout(job->time_limit.usecs) < job->time_limit.usecs)
-		job->time_limit = (HandlerTimeLimit){role_session_clamp_timeout(job->time_limit.usecs),
-											 "statement_timeout"};
+		job->time_limit = (HandlerTimeLimit) {role_session_clamp_timeout(job->time_limit.usecs),
+											  "statement_timeout"};
 	pgstat_report_activity(STATE_RUNNING, psprintf("job " INT64_FORMAT " in queue \"%s\": %s",
 												   job->job_id, queue->name, handler->signature));
 	start_time = clock_now();

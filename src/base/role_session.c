@@ -51,8 +51,8 @@ save_server_settings(void)
 			continue;
 		value = GetConfigOption(variables[i]->name, false, false);
 		setting = palloc(sizeof(ServerSetting));
-		*setting = (ServerSetting){variables[i], value ? pstrdup(value) : NULL,
-								   variables[i]->scontext, variables[i]->source};
+		*setting = (ServerSetting) {variables[i], value ? pstrdup(value) : NULL,
+									variables[i]->scontext, variables[i]->source};
 		server_settings = lappend(server_settings, setting);
 	}
 	MemoryContextSwitchTo(old);

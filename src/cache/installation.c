@@ -648,7 +648,7 @@ installation_is_adopted(void)
 		adopted = false;
 	else if (adopted && read_identity(TABLE_ORIGIN, &origin, NULL))
 	{
-		has_multiple_origins = memcmp(&(pg_uuid_t){0}, &origin, sizeof(origin)) == 0;
+		has_multiple_origins = memcmp(&(pg_uuid_t) {0}, &origin, sizeof(origin)) == 0;
 		adopted = !has_multiple_origins && memcmp(&identity, &origin, sizeof(origin)) == 0;
 	}
 	else if (adopted)

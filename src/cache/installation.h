@@ -45,8 +45,8 @@ typedef enum JobqTable
 	TABLE_LOST_JOB,
 	TABLE_HISTORY_EXPIRY,
 	TABLE_HISTORY, /* first of the history ring tables; see store_history.c */
-	TABLE_HISTORY_FAR =
-		TABLE_HISTORY + NUM_HISTORY_RING_TABLES, /* for retention too long for the rings */
+	TABLE_HISTORY_FAR = TABLE_HISTORY +
+		NUM_HISTORY_RING_TABLES, /* for retention too long for the rings */
 	NUM_TABLES
 } JobqTable;
 

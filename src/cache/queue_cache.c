@@ -230,7 +230,7 @@ add_limit_member(QueueInfo *queue, int32 id)
 	queue->limit_members = queue->limit_members ? repalloc(queue->limit_members, size)
 												: MemoryContextAlloc(CacheMemoryContext, size);
 	queue->limit_members[queue->num_limit_members++] =
-		(SharedLimitMember){.queue_id = id, .slot = slot};
+		(SharedLimitMember) {.queue_id = id, .slot = slot};
 	queue->lacks_slot |= slot == NULL;
 }
 
@@ -245,7 +245,7 @@ read_limit_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
 
 	queue->num_limit_members = 0;
 	queue->lacks_slot = queue->slot == NULL;
-	queue->rates[RATE_SHARED] = (RateLimit){0};
+	queue->rates[RATE_SHARED] = (RateLimit) {0};
 	if (queue->limit_name_hash == 0)
 		return;
 	v = palloc(RelationGetDescr(rel)->natts * sizeof(Datum));

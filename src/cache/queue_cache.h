@@ -51,10 +51,10 @@ static inline RateLimit
 rate_make(int64 limit, int64 interval, int32 burst)
 {
 	if (limit <= 0)
-		return (RateLimit){0};
-	return (RateLimit){.usecs_per_unit = (double) Max(interval, 1) / limit,
-					   .burst = burst,
-					   .max_wait_usecs = Max(interval, USECS_PER_DAY)};
+		return (RateLimit) {0};
+	return (RateLimit) {.usecs_per_unit = (double) Max(interval, 1) / limit,
+						.burst = burst,
+						.max_wait_usecs = Max(interval, USECS_PER_DAY)};
 }
 
 /*

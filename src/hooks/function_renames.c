@@ -43,7 +43,7 @@ function_renames_begin(FunctionRenameState *renames, Node *statement)
 	bool can_rename = (IsA(statement, RenameStmt) || IsA(statement, AlterObjectSchemaStmt)) &&
 					  OidIsValid(extension_oid_if_installed());
 
-	*renames = (FunctionRenameState){.outer = current_renames, .context = CurrentMemoryContext};
+	*renames = (FunctionRenameState) {.outer = current_renames, .context = CurrentMemoryContext};
 	current_renames = can_rename ? renames : NULL;
 }
 

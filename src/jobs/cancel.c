@@ -200,7 +200,7 @@ cancel_live_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapsh
 		return false;
 	}
 	(void) transition_finish(tables, queue, job, OUTCOME_CANCELLED,
-							 &(JobAttempt){.number = location.attempt});
+							 &(JobAttempt) {.number = location.attempt});
 	return true;
 }
 

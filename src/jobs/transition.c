@@ -353,13 +353,13 @@ transition_cancel_outgoing(JobTables *tables, QueueInfo *queue, TupleTableSlot *
 {
 	if (error)
 	{
-		store_failure_insert(&(FailureRow){
+		store_failure_insert(&(FailureRow) {
 			.job_id = DatumGetInt64(slot_value(job, Anum_job_id)),
 			.queue_id = queue->id,
 			.attempt = attempt->number,
 			.at = tables->now,
 			.error = transition_truncate_error(error),
-			.lease = &(LostLease){0, attempt->leased_at, attempt->worker},
+			.lease = &(LostLease) {0, attempt->leased_at, attempt->worker},
 		});
 		CommandCounterIncrement();
 	}
@@ -408,7 +408,7 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 	/* Delete the job's signals here, because steps_remove() doesn't do that for dead jobs. */
 	CommandCounterIncrement();
 	store_steps_extract(DatumGetInt64(slot_value(job, Anum_job_id)), 0, 0, STEPS_DISCARD,
-						&(RetainedStepData){0});
+						&(RetainedStepData) {0});
 	record_finished_job(tables, queue, job, OUTCOME_COMPLETED, attempt);
 }
 
@@ -676,7 +676,7 @@ mark_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAtt
 	if (target)
 		enqueue_to_dead_letter_queue(
 			tables, target, job,
-			&(DeadJobOrigin){queue->name, job_id, attempt->number, reason, error, tables->now});
+			&(DeadJobOrigin) {queue->name, job_id, attempt->number, reason, error, tables->now});
 }
 
 /*
@@ -776,7 +776,7 @@ transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const 
 	xact_add_to_counter(queue, TOTAL_FAILED, 1);
 	if (!failure->is_free_attempt && attempts_used(job, attempt->number) >= 3)
 		xact_record_repeated_failure(queue, job_id);
-	store_failure_insert(&(FailureRow){
+	store_failure_insert(&(FailureRow) {
 		.job_id = job_id,
 		.queue_id = queue->id,
 		.attempt = attempt->number,

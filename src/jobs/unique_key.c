@@ -61,7 +61,7 @@ sort_jobs_in_lock_order(JobToLock *jobs, int n)
 void
 unique_key_begin(UniqueKeyContext *ctx, QueueInfo *queue, StoreTable *job, bool wait)
 {
-	*ctx = (UniqueKeyContext){.queue = queue, .wait = wait};
+	*ctx = (UniqueKeyContext) {.queue = queue, .wait = wait};
 	store_unique_begin(&ctx->lookup, job);
 	ctx->dead_letter = store_open(TABLE_DEAD_LETTER);
 	ctx->unique_window = store_open(TABLE_UNIQUE_WINDOW);
@@ -109,7 +109,7 @@ unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key)
 	int32 queue_id = ctx->queue->id;
 	Snapshot snapshot;
 
-	*conflicts = (UniqueKeyConflicts){0};
+	*conflicts = (UniqueKeyConflicts) {0};
 	if (!ctx->has_dead_jobs && !ctx->has_outgoing_jobs && !ctx->has_reservations)
 		return false;
 	snapshot = store_get_snapshot();

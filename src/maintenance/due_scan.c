@@ -31,8 +31,8 @@ void
 due_scan_begin(DueScanState *state, const DueScanPass *pass, TimestampTz cursor,
 			   TimestampTz earliest_new_due)
 {
-	*state = (DueScanState){.resuming = pass->in_progress && earliest_new_due > pass->resume_at,
-							.next_due_at = DT_NOEND};
+	*state = (DueScanState) {.resuming = pass->in_progress && earliest_new_due > pass->resume_at,
+							 .next_due_at = DT_NOEND};
 	if (state->resuming)
 		state->start_time = pass->resume_at;
 	else

@@ -46,10 +46,7 @@ typedef struct DueScanPass
 	int64 backoff_usecs;                 /* current delay before retrying locked rows */
 } DueScanPass;
 
-#define DUE_SCAN_PASS_INIT                                        \
-	{                                                             \
-		.earliest_skipped_due_at = DT_NOEND, .retry_at = DT_NOEND \
-	}
+#define DUE_SCAN_PASS_INIT {.earliest_skipped_due_at = DT_NOEND, .retry_at = DT_NOEND}
 
 /* State of one transaction's scan. */
 typedef struct DueScanState

@@ -497,7 +497,7 @@ fire_due_schedules(ScheduleScanPosition *from, bool *fired)
 	}
 	*fired = n > 0;
 	spi_begin(&scope);
-	*from = (ScheduleScanPosition){.next_run = DT_NOEND};
+	*from = (ScheduleScanPosition) {.next_run = DT_NOEND};
 	if (spi_run(&next, values, NULL) > 0)
 	{
 		from->next_run = spi_int64(0, 1);
@@ -547,7 +547,7 @@ fire_schedules_run(TaskContext *task)
 	if (!task_begin_xact(task))
 		return;
 	if (task->requested_run_at <= from.next_run)
-		from = (ScheduleScanPosition){.next_run = task->requested_run_at};
+		from = (ScheduleScanPosition) {.next_run = task->requested_run_at};
 	if (replan_all || !has_run)
 		replan_schedules(replan_all);
 	task->next_run_at = fire_due_schedules(&from, &fired);

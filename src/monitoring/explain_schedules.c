@@ -122,8 +122,8 @@ explain_invalid_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 	MemoryContextSwitchTo(context);
 	owners = palloc((n + 1) * sizeof(ScheduleOwner));
 	for (uint64 i = 0; i < n; i++)
-		owners[i] = (ScheduleOwner){spi_text(i, 1), (int32) spi_int64(i, 2),
-									DatumGetByteaPCopy(spi_value(i, 3, &isnull))};
+		owners[i] = (ScheduleOwner) {spi_text(i, 1), (int32) spi_int64(i, 2),
+									 DatumGetByteaPCopy(spi_value(i, 3, &isnull))};
 	for (uint64 i = 0; i < n; i++)
 	{
 		ErrorData *error;

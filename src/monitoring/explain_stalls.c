@@ -348,13 +348,13 @@ count_locked_job(List **locks, TransactionId xid, QueueInfo *queue, const Lease 
 		}
 	}
 	locked = palloc(sizeof(JobsLockedByXact));
-	*locked = (JobsLockedByXact){.xid = xid,
-								 .queue = queue,
-								 .worker = lease->worker ? text_to_cstring(lease->worker) : NULL,
-								 .first_job_id = lease->job_ids[position],
-								 .claimed_at = lease->started,
-								 .njobs = 1,
-								 .abandoned = true};
+	*locked = (JobsLockedByXact) {.xid = xid,
+								  .queue = queue,
+								  .worker = lease->worker ? text_to_cstring(lease->worker) : NULL,
+								  .first_job_id = lease->job_ids[position],
+								  .claimed_at = lease->started,
+								  .njobs = 1,
+								  .abandoned = true};
 	*locks = lappend(*locks, locked);
 	return locked;
 }
@@ -499,7 +499,7 @@ find_abandoned_xacts(StallReport *stalls)
 void
 stalls_detect(StallReport *stalls, const QueueStats *stats, int n, TimestampTz now)
 {
-	*stalls = (StallReport){.stats = stats, .nqueues = n, .now = now};
+	*stalls = (StallReport) {.stats = stats, .nqueues = n, .now = now};
 	find_silent_workers(stalls);
 	for (int i = 0; i < n; i++)
 		find_hung_jobs(stalls, &stats[i]);
@@ -634,7 +634,7 @@ detect_shared_limit_stalls(StallReport *stalls, DbSlot *db, QueueInfo *queue)
 		if (member && privileges_held(member, PRIVILEGES_TO_MONITOR))
 			queue_stats_get(db, member, &stats[n++]);
 	}
-	*stalls = (StallReport){0};
+	*stalls = (StallReport) {0};
 	if (n == 0)
 		return;
 	oldest_job_find(stats, n, now);
@@ -672,12 +672,12 @@ explain_stall(ReasonList *list, int first, DbSlot *db, QueueInfo *queue, const c
 	cause = *found;
 	if (cause.job_id != 0 &&
 		!privileges_held(queue_find(cstring_to_text(cause.queue)), PRIVILEGES_TO_READ))
-		cause =
-			(Reason){.kind = cause.kind,
-					 .message = psprintf("A job in queue \"%s\" appears to be hung.", cause.queue)};
+		cause = (Reason) {.kind = cause.kind,
+						  .message =
+							  psprintf("A job in queue \"%s\" appears to be hung.", cause.queue)};
 	if (pos < list->count)
 		list->reasons[pos] =
-			(Reason){.kind = list->reasons[pos].kind, .message = list->reasons[pos].message};
+			(Reason) {.kind = list->reasons[pos].kind, .message = list->reasons[pos].message};
 	reason_add_copy(list, &cause);
 	memmove(&list->reasons[pos + 1], &list->reasons[pos], (list->count - 1 - pos) * sizeof(Reason));
 	list->reasons[pos] = cause;

@@ -132,7 +132,7 @@ add_neighbor(JobGraph *graph, GraphNode *node, GraphDirection dir, RelatedJob *j
 		return NULL;
 	}
 	neighbor = &graph->nodes[graph->nnodes++];
-	*neighbor = (GraphNode){.job = job, .direction = dir};
+	*neighbor = (GraphNode) {.job = job, .direction = dir};
 	add_edge(graph, node, dir, neighbor);
 	return neighbor;
 }
@@ -252,7 +252,7 @@ connect_neighbors(JobGraph *graph, GraphNode *node, GraphDirection dir)
 static void
 build_graph(JobGraph *graph, RelatedJob *job)
 {
-	graph->nodes[graph->nnodes++] = (GraphNode){.job = job};
+	graph->nodes[graph->nnodes++] = (GraphNode) {.job = job};
 	add_blockers(graph);
 	graph->search.nscanned = 0;
 	expand_node(graph, &graph->nodes[0], UPSTREAM);

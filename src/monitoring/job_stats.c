@@ -194,11 +194,11 @@ sample_finished_job(JobStatsState *state, JobSample job, TupleTableSlot *row, in
 			continue;
 		/* A retry often runs on another worker, which must not be blamed for this attempt. */
 		if (state->dimension->job_attnum == 0)
-			add_sample(state, (JobSample){.queue_id = job.queue_id,
-										  .key = get_failure_field(failure, "worker"),
-										  .nfailures = 1,
-										  .weight = job.weight,
-										  .page_number = job.page_number});
+			add_sample(state, (JobSample) {.queue_id = job.queue_id,
+										   .key = get_failure_field(failure, "worker"),
+										   .nfailures = 1,
+										   .weight = job.weight,
+										   .page_number = job.page_number});
 		else
 			job.nfailures++;
 	}
@@ -265,9 +265,9 @@ sample_dead_jobs(JobStatsState *state, StoreTable *dead, int32 queue_id, int lim
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (visible)
-			sample_finished_job(state, (JobSample){.queue_id = queue_id, .dead = true, .weight = 1},
-								scan.slot, state->dimension->dead_letter_attnum,
-								Anum_dead_letter_failures, DT_NOEND);
+			sample_finished_job(
+				state, (JobSample) {.queue_id = queue_id, .dead = true, .weight = 1}, scan.slot,
+				state->dimension->dead_letter_attnum, Anum_dead_letter_failures, DT_NOEND);
 	}
 	store_entry_scan_end(&scan);
 	return more;
@@ -289,7 +289,7 @@ sample_failure(JobStatsState *state, StoreTable *jobs, TupleTableSlot *failure)
 	queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
 	key = state->dimension->job_attnum ? get_key(job, state->dimension->job_attnum)
 									   : get_key(failure, Anum_failure_worker);
-	add_sample(state, (JobSample){.queue_id = queue_id, .key = key, .nfailures = 1, .weight = 1});
+	add_sample(state, (JobSample) {.queue_id = queue_id, .key = key, .nfailures = 1, .weight = 1});
 }
 
 /* Sample up to FAILURE_SCAN_LIMIT failed attempts of live jobs, newest job first. */
@@ -399,7 +399,7 @@ fill_trend_columns(const JobSample *jobs, int n, Datum *values, bool *nulls)
 	for (int i = 0; i < n; i++)
 	{
 		total[jobs[i].bucket]++;
-		runs[i] = (JobRun){jobs[i].started_at, jobs[i].run_seconds, jobs[i].bucket};
+		runs[i] = (JobRun) {jobs[i].started_at, jobs[i].run_seconds, jobs[i].bucket};
 	}
 	for (int i = 0; i < n; i++)
 		if (++seen[jobs[i].bucket] == (total[jobs[i].bucket] + 1) / 2)

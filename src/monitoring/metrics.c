@@ -506,14 +506,14 @@ emit_histograms(const MetricsOutput *out, const char *name, const QueueStats *st
 		{
 			count += histogram_metric_bucket(h, b);
 			emit_sample(out, bucket_name,
-						(MetricLabels){.queue = queue, .bound = bucket_upper_bound(b)},
+						(MetricLabels) {.queue = queue, .bound = bucket_upper_bound(b)},
 						(double) count);
 		}
 		emit_sample(out, bucket_name,
-					(MetricLabels){.queue = queue, .bound = get_float8_infinity()},
+					(MetricLabels) {.queue = queue, .bound = get_float8_infinity()},
 					(double) h->count);
-		emit_sample(out, sum_name, (MetricLabels){.queue = queue}, usecs_to_seconds(h->sum_usecs));
-		emit_sample(out, count_name, (MetricLabels){.queue = queue}, (double) h->count);
+		emit_sample(out, sum_name, (MetricLabels) {.queue = queue}, usecs_to_seconds(h->sum_usecs));
+		emit_sample(out, count_name, (MetricLabels) {.queue = queue}, (double) h->count);
 	}
 }
 
@@ -524,7 +524,7 @@ emit_database_metrics(const MetricsOutput *out, DbSlot *db, int nqueues)
 
 	collect_database_metrics(db, nqueues, values);
 	for (int m = 0; m < NUM_DB_METRICS; m++)
-		emit_sample(out, begin_metric(out, "jobq_", &database_metrics[m]), (MetricLabels){0},
+		emit_sample(out, begin_metric(out, "jobq_", &database_metrics[m]), (MetricLabels) {0},
 					values[m]);
 }
 
@@ -556,7 +556,7 @@ emit_all_metrics(const MetricsOutput *out, DbSlot *db, bool with_database)
 	TimestampTz now = clock_now();
 	int n;
 	QueueStats *stats = queue_stats_collect(db, &n);
-	double(*values)[NUM_QUEUE_SCALARS] = palloc(Max(n, 1) * sizeof(*values));
+	double (*values)[NUM_QUEUE_SCALARS] = palloc(Max(n, 1) * sizeof(*values));
 
 	oldest_job_find(stats, n, DT_NOBEGIN);
 	oldest_lease_find(stats, n);
@@ -572,7 +572,8 @@ emit_all_metrics(const MetricsOutput *out, DbSlot *db, bool with_database)
 			emit_histograms(out, name, stats, n, m - NUM_QUEUE_SCALARS);
 		else
 			for (int i = 0; i < n; i++)
-				emit_sample(out, name, (MetricLabels){.queue = stats[i].queue->name}, values[i][m]);
+				emit_sample(out, name, (MetricLabels) {.queue = stats[i].queue->name},
+							values[i][m]);
 	}
 	emit_problem_counts(out, db, with_database);
 }

@@ -120,7 +120,7 @@ find_oldest_in_backlog(OldestJobSearch *search, int64 group_id, int64 from_group
 		if (row.not_before != 0)
 			break;
 		update_oldest_job(
-			search, &(Ticket){.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
+			search, &(Ticket) {.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
 		if (row.since == 0)
 		{
 			int64 shard_bits = group_id - group_id % GROUP_SEQ_ID_RANGE;

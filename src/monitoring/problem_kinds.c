@@ -103,7 +103,7 @@ redact_problem(Reason *problem)
 	if (summary == NULL ||
 		privileges_held(queue_find(cstring_to_text(problem->queue)), PRIVILEGES_TO_READ))
 		return;
-	*problem = (Reason){
+	*problem = (Reason) {
 		.kind = problem->kind,
 		.rank = problem->rank,
 		.queue = problem->queue,

@@ -34,7 +34,7 @@ link_job_to_problem(List *jobs, int64 job_id, int problem)
 {
 	ProblemJobLink *job = palloc(sizeof(ProblemJobLink));
 
-	*job = (ProblemJobLink){job_id, problem};
+	*job = (ProblemJobLink) {job_id, problem};
 	return lappend(jobs, job);
 }
 

@@ -263,8 +263,8 @@ problems_count(DbSlot *db)
 		{
 			count = palloc(sizeof(ProblemCount));
 			*count =
-				(ProblemCount){queue, problem->kind,
-							   problem_severity_names[problem_kinds[problem->rank].severity], 0};
+				(ProblemCount) {queue, problem->kind,
+								problem_severity_names[problem_kinds[problem->rank].severity], 0};
 			counts = lappend(counts, count);
 		}
 		count->nproblems++;

@@ -339,7 +339,7 @@ get_redrive_warning(const char *function, Datum arguments)
 		return DUPLICATE_WORK_WARNING;
 	if (!is_redrive || queue_is_parallel(queue))
 		return NULL;
-	if (spi_run_standalone(&out_of_order_query, (Datum[]){arguments, Int32GetDatum(queue->id)},
+	if (spi_run_standalone(&out_of_order_query, (Datum[]) {arguments, Int32GetDatum(queue->id)},
 						   NULL) > 0)
 		return "Retrying may run jobs in a FIFO group out of order.";
 	if (getKeyJsonValueFromContainer(&DatumGetJsonbP(arguments)->root, "max_jobs",

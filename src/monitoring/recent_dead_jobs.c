@@ -89,7 +89,7 @@ find_or_add_summary(const DeadJobScan *search, List **kinds, TupleTableSlot *row
 	}
 	summary = palloc(sizeof(ErrorSummary));
 	*summary =
-		(ErrorSummary){.error_kind = kind, .ids = palloc(search->max_recent_jobs * sizeof(int64))};
+		(ErrorSummary) {.error_kind = kind, .ids = palloc(search->max_recent_jobs * sizeof(int64))};
 	*kinds = lappend(*kinds, summary);
 	return summary;
 }

@@ -38,7 +38,7 @@ related_jobs_begin(RelatedJobSearch *search, Snapshot snapshot)
 	HASHCTL control = {
 		.keysize = sizeof(int64), .entrysize = sizeof(RelatedJob), .hcxt = CurrentMemoryContext};
 
-	*search = (RelatedJobSearch){.snapshot = snapshot};
+	*search = (RelatedJobSearch) {.snapshot = snapshot};
 	search->job_cache =
 		hash_create("jobq related jobs", 64, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 	search->job_table = store_open_read(TABLE_JOB);
@@ -80,7 +80,7 @@ related_jobs_lookup(RelatedJobSearch *search, int64 id)
 
 	if (cached)
 		return job;
-	*job = (RelatedJob){.id = id, .readable = true, .outcome = OUTCOME_DELETED};
+	*job = (RelatedJob) {.id = id, .readable = true, .outcome = OUTCOME_DELETED};
 	if (store_job_fetch(search->job_table, search->snapshot, id, NULL, slot))
 	{
 		job->retained = true;

@@ -117,9 +117,9 @@ merge_open_intervals(ClaimCursor *cursor)
 		if (s[1].lo - s[0].hi < best[1].lo - best[0].hi)
 			best = s;
 	/* The array may be out of order, because a partial scan raises an interval's lower bound. */
-	best[0] = (CursorInterval){.lo = Min(best[0].lo, best[1].lo),
-							   .hi = Max(best[0].hi, best[1].hi),
-							   .id = cursor->next_interval_id++};
+	best[0] = (CursorInterval) {.lo = Min(best[0].lo, best[1].lo),
+								.hi = Max(best[0].hi, best[1].hi),
+								.id = cursor->next_interval_id++};
 	remove_open_interval(cursor, &best[1]);
 }
 
@@ -137,7 +137,7 @@ add_open_interval(ClaimCursor *cursor, int64 lo, int64 hi)
 	while (at < cursor->nopen && s[at].lo <= lo)
 		at++;
 	memmove(&s[at + 1], &s[at], (cursor->nopen - at) * sizeof(*s));
-	s[at] = (CursorInterval){.lo = lo, .hi = hi, .id = cursor->next_interval_id++};
+	s[at] = (CursorInterval) {.lo = lo, .hi = hi, .id = cursor->next_interval_id++};
 	cursor->nopen++;
 	return &s[at];
 }

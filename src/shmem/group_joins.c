@@ -151,10 +151,10 @@ group_joins_request_lock(int64 group_id, TransactionId owner)
 
 	SpinLockAcquire(&jobq_shared->lock_request_mutex);
 	since = TransactionIdIsValid(owner) && slot->holder_xid == owner ? slot->blocked_since : now;
-	*slot = (GroupLockRequest){.group_hash = hash,
-							   .holder_xid = owner,
-							   .blocked_since = since,
-							   .expires_at = now + LOCK_REQUEST_TTL_USECS};
+	*slot = (GroupLockRequest) {.group_hash = hash,
+								.holder_xid = owner,
+								.blocked_since = since,
+								.expires_at = now + LOCK_REQUEST_TTL_USECS};
 	SpinLockRelease(&jobq_shared->lock_request_mutex);
 	return since;
 }

@@ -48,7 +48,7 @@ wait_interrupt_request(int64 wait_id, Oid role)
 	}
 	if (latch == NULL)
 		jobq_shared->early_interrupts[jobq_shared->num_early_interrupts++ % EARLY_INTERRUPT_SLOTS] =
-			(WaitKey){.wait_id = wait_id, .role = role};
+			(WaitKey) {.wait_id = wait_id, .role = role};
 	LWLockRelease(&jobq_shared->interrupt_lock);
 	if (latch != NULL)
 		SetLatch(latch);
@@ -74,7 +74,7 @@ wait_is_interrupted(int64 wait_id, Oid role)
 	LWLockAcquire(&jobq_shared->interrupt_lock, LW_SHARED);
 	if (!key_matches(&wait->key, wait_id, role))
 	{
-		wait->key = (WaitKey){.wait_id = wait_id, .role = role};
+		wait->key = (WaitKey) {.wait_id = wait_id, .role = role};
 		wait->interrupted = false;
 		for (int i = 0; i < EARLY_INTERRUPT_SLOTS && !wait->interrupted; i++)
 			wait->interrupted = key_matches(&jobq_shared->early_interrupts[i], wait_id, role);

@@ -145,7 +145,7 @@ worker_report_find_process(DbSlot *db, const char *name, Oid role, WorkerProcess
 			slot->last_heartbeat_at < latest)
 			continue;
 		latest = slot->last_heartbeat_at;
-		*process = (WorkerProcess){.role = slot->role, .started_at = slot->started_at};
+		*process = (WorkerProcess) {.role = slot->role, .started_at = slot->started_at};
 	}
 	LWLockRelease(&jobq_shared->worker_lock);
 	return latest != DT_NOBEGIN;

@@ -91,14 +91,15 @@ void
 store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column)
 {
 	if (!slot_bool(job, column))
-		update_columns(t, job, &(ColumnUpdate){column, BoolGetDatum(true), false}, 1);
+		update_columns(t, job, &(ColumnUpdate) {column, BoolGetDatum(true), false}, 1);
 }
 
 /* Set a pending job's earliest start time. */
 void
 store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at)
 {
-	update_columns(t, job, &(ColumnUpdate){Anum_job_run_at, TimestampTzGetDatum(run_at), false}, 1);
+	update_columns(t, job, &(ColumnUpdate) {Anum_job_run_at, TimestampTzGetDatum(run_at), false},
+				   1);
 }
 
 /* Record which worker returned the job and why, along with its new ticket's timestamp. */
@@ -155,7 +156,7 @@ void
 store_job_set_last_wait(StoreTable *t, TupleTableSlot *job, const text *wait)
 {
 	if (wait || !slot_attisnull(job, Anum_job_last_wait))
-		update_columns(t, job, &(ColumnUpdate){Anum_job_last_wait, PointerGetDatum(wait), !wait},
+		update_columns(t, job, &(ColumnUpdate) {Anum_job_last_wait, PointerGetDatum(wait), !wait},
 					   1);
 }
 
@@ -164,10 +165,10 @@ static ColumnUpdate
 payload_bytes_column(Datum payload, int64 size_bound)
 {
 	if (toast_raw_datum_size(payload) - VARHDRSZ < JSON_LARGE_BYTES)
-		return (ColumnUpdate){Anum_job_payload_bytes, 0, true};
-	return (ColumnUpdate){Anum_job_payload_bytes,
-						  Int32GetDatum(size_bound > 0 ? size_bound : json_datum_size(payload)),
-						  false};
+		return (ColumnUpdate) {Anum_job_payload_bytes, 0, true};
+	return (ColumnUpdate) {Anum_job_payload_bytes,
+						   Int32GetDatum(size_bound > 0 ? size_bound : json_datum_size(payload)),
+						   false};
 }
 
 /*
@@ -201,11 +202,11 @@ store_job_next_round(StoreTable *t, TupleTableSlot *job, const Jsonb *payload, c
 						errhint("Enqueue a new job to continue the work.")));
 	if (payload)
 	{
-		values[n++] = (ColumnUpdate){Anum_job_payload, PointerGetDatum(payload), false};
+		values[n++] = (ColumnUpdate) {Anum_job_payload, PointerGetDatum(payload), false};
 		values[n++] = payload_bytes_column(PointerGetDatum(payload), 0);
 	}
 	if (headers)
-		values[n++] = (ColumnUpdate){Anum_job_headers, PointerGetDatum(headers), false};
+		values[n++] = (ColumnUpdate) {Anum_job_headers, PointerGetDatum(headers), false};
 	update_columns(t, job, values, n);
 }
 

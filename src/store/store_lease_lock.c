@@ -147,7 +147,7 @@ check_update_chain(StoreTable *t, ItemPointerData tid, LeaseLockMode lock, Tuple
 		HeapTupleData tuple = {.t_self = tid};
 		Buffer buffer;
 
-		*lockers = (TupleLockers){0};
+		*lockers = (TupleLockers) {0};
 		/* If the updater just aborted, its tuple may have been pruned and the TID reused. */
 		if (!heap_fetch(t->rel, SnapshotAny, &tuple, &buffer, false))
 			return TM_Updated;

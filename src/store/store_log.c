@@ -144,7 +144,7 @@ evict_oldest_entries(StoreTable *step, Snapshot snapshot, int64 job_id, LogEntry
 	LogEntry old;
 
 	begin_entry_scan(&scan, step, snapshot, job_id, new->retained_from_line);
-	while (new->retained_bytes > max_bytes && store_scan_next(&scan))
+	while (new->retained_bytes > max_bytes &&store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (parse_row(scan.slot, &old))

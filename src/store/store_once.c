@@ -46,7 +46,7 @@ store_once_find(const text *key, TimestampTz now, OnceRecord *record)
 					? ONCE_LIVE
 					: ONCE_EXPIRED;
 	if (found == ONCE_LIVE)
-		*record = (OnceRecord){
+		*record = (OnceRecord) {
 			.result = copy_column(scan.slot, Anum_once_record_result),
 			.role = copy_column(scan.slot, Anum_once_record_role),
 			.queues = PointerGetDatum(copy_column(scan.slot, Anum_once_record_queues))};

@@ -83,11 +83,11 @@ store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberFlags *row
 	store_members_scan(&scan, member, snapshot, batch, job_id);
 	found = store_scan_next(&scan) &&
 			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id;
-	*row = (MemberFlags){0};
+	*row = (MemberFlags) {0};
 	if (found)
-		*row = (MemberFlags){.in_after = slot_bool(scan.slot, Anum_member_in_after),
-							 .child = slot_bool(scan.slot, Anum_member_child),
-							 .unknown = slot_bool(scan.slot, Anum_member_unknown)};
+		*row = (MemberFlags) {.in_after = slot_bool(scan.slot, Anum_member_in_after),
+							  .child = slot_bool(scan.slot, Anum_member_child),
+							  .unknown = slot_bool(scan.slot, Anum_member_unknown)};
 	store_scan_end(&scan);
 	store_close(member);
 	return found;

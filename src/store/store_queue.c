@@ -51,7 +51,7 @@ store_queue_scan_begin(QueueScan *scan, StoreTable *t, Snapshot snapshot, int32 
 	ScanKeyData key;
 
 	store_ensure_read_slot(t);
-	*scan = (QueueScan){.slot = t->read_slot, .queue_id = queue_id};
+	*scan = (QueueScan) {.slot = t->read_slot, .queue_id = queue_id};
 	if (t->table_id == TABLE_LEASE || t->table_id == TABLE_LOST_JOB)
 	{
 		scan->full_scan = store_full_scan_begin(t, snapshot);

@@ -154,7 +154,7 @@ store_recent_foreach_job(Snapshot snapshot, int32 queue_id, TimestampTz since, i
 		StoreTable *table = store_open_read(TABLE_HISTORY + i);
 
 		store_ensure_read_slot(table);
-		parts[i] = (HistoryPartition){table, 0, RelationGetNumberOfBlocks(table->rel)};
+		parts[i] = (HistoryPartition) {table, 0, RelationGetNumberOfBlocks(table->rel)};
 		if (queue_id != 0 && parts[i].end_block > 0 && has_few_jobs(&parts[i], snapshot, queue_id))
 		{
 			QueueScan scan;

@@ -71,7 +71,7 @@ deferred_list_detach(DeferredList *list)
 {
 	DeferredList detached = *list;
 
-	*list = (DeferredList){NULL, detached.item_size, 0, 0};
+	*list = (DeferredList) {NULL, detached.item_size, 0, 0};
 	return detached;
 }
 

@@ -75,7 +75,7 @@ job_locks_add(JobLockSet *locks, int64 id, JobLockMode mode)
 	else
 	{
 		memmove(&locks->jobs[i + 1], &locks->jobs[i], (locks->njobs - i) * sizeof(JobLock));
-		locks->jobs[i] = (JobLock){.job_id = id, .mode = mode};
+		locks->jobs[i] = (JobLock) {.job_id = id, .mode = mode};
 		locks->njobs++;
 	}
 }

@@ -80,7 +80,7 @@ client_connected(int fd, const char *address)
 
 	if (!client)
 		return NULL;
-	*client = (Client){.fd = fd, .n_same_address = 1};
+	*client = (Client) {.fd = fd, .n_same_address = 1};
 	address_limit_key(address, client->address_key);
 	pthread_mutex_lock(&clients_lock);
 	client->next = clients;

@@ -14,7 +14,8 @@
 Response
 text_response(int status, char *text)
 {
-	return (Response){.status = text ? status : 500, .text = text, .size = text ? strlen(text) : 0};
+	return (Response) {
+		.status = text ? status : 500, .text = text, .size = text ? strlen(text) : 0};
 }
 
 /* Quote UTF-8 text as a JSON string. The result is malloc'd, or NULL if out of memory. */

@@ -33,7 +33,7 @@ load_statements(const char *file, bool is_write)
 		if (!sql || n_statements == MAX_STATEMENTS)
 			abort();
 		wrap_statement(sql, &source, is_write);
-		statements[n_statements++] = (Statement){source, is_write, sql};
+		statements[n_statements++] = (Statement) {source, is_write, sql};
 	}
 }
 
@@ -86,10 +86,10 @@ result_response(PGconn *conn, PGresult *result)
 		PQclear(result);
 		return error_response(500, "54000", "The response exceeds the 8 MB limit.", NULL);
 	}
-	return (Response){.status = 200,
-					  .text = PQgetvalue(result, 0, 0),
-					  .size = (size_t) PQgetlength(result, 0, 0),
-					  .result = result};
+	return (Response) {.status = 200,
+					   .text = PQgetvalue(result, 0, 0),
+					   .size = (size_t) PQgetlength(result, 0, 0),
+					   .result = result};
 }
 
 static Response

@@ -375,8 +375,8 @@ find_jobs_to_lock(const LeaseEntry *entry, StoreTable *job_table, TupleTableSlot
 		if (!store_lease_fetch_job(job_table, snapshot, lease, position, slot))
 			continue;
 		key = slot_text(slot, Anum_job_unique_key);
-		jobs[n++] = (JobToLock){lease->job_ids[position], lease->queue_id,
-								key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL, lease};
+		jobs[n++] = (JobToLock) {lease->job_ids[position], lease->queue_id,
+								 key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL, lease};
 	}
 	store_release_snapshot(snapshot);
 	return n;

@@ -95,8 +95,8 @@ next_slot_sharing_rate(const QueueInfo *queue, RateKind kind, int *position)
 static RateWatermark
 debt_to_time(const RateLimit *rate, double debt, TimestampTz now)
 {
-	return (RateWatermark){.used_until = timestamp_add(now, rate_cost_to_usecs(rate, debt)),
-						   .reach = 2 * rate_clamp_cost(rate, debt)};
+	return (RateWatermark) {.used_until = timestamp_add(now, rate_cost_to_usecs(rate, debt)),
+							.reach = 2 * rate_clamp_cost(rate, debt)};
 }
 
 /*
@@ -671,7 +671,7 @@ rate_compact_rows(QueueInfo *queue, RateKind kind, bool exact)
 	usage->debt_cleared = false;
 	time = debt_to_time(rate, fmax(exact ? 0 : debt, read_debt(queue, kind, now, false)), now);
 	if (exact)
-		usage->persisted = (RateWatermark){0};
+		usage->persisted = (RateWatermark) {0};
 	LWLockRelease(&jobq_shared->limit_lock);
 	if (time.used_until > now)
 		insert_rate_row(queue, kind, &time);
@@ -685,7 +685,7 @@ rate_reset_usage(QueueInfo *queue)
 		return;
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 	for (RateKind r = 0; r < NUM_RATES; r++)
-		queue->slot->rates[r].current = (RateWatermark){0};
+		queue->slot->rates[r].current = (RateWatermark) {0};
 	queue->slot->rates_loaded = true;
 	LWLockRelease(&jobq_shared->limit_lock);
 }

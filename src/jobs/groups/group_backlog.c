@@ -255,12 +255,12 @@ backlog_unblock_group(QueueInfo *queue, const text *key, int64 dead_job, Blocked
 	ticket_return = GROUP_ACTION(i)->u.ticket_return;
 	if (ticket_return.dead_job_id == 0 || (dead_job != 0 && ticket_return.dead_job_id != dead_job))
 		return false;
-	*row = (BlockedGroup){.group_id = GROUP_ACTION(i)->group_id,
-						  .queue_id = queue->id,
-						  .blocked_by_dead_job = true,
-						  .from_group_seq = ticket_return.from_group_seq,
-						  .dead_job = ticket_return.dead_job_id,
-						  .dead_group_seq = ticket_return.dead_group_seq};
+	*row = (BlockedGroup) {.group_id = GROUP_ACTION(i)->group_id,
+						   .queue_id = queue->id,
+						   .blocked_by_dead_job = true,
+						   .from_group_seq = ticket_return.from_group_seq,
+						   .dead_job = ticket_return.dead_job_id,
+						   .dead_group_seq = ticket_return.dead_group_seq};
 	group_action_reacquire_ticket(i);
 	ticket_return.dead_job_id = 0;
 	backlog_return_ticket(queue, key, row->group_id, &ticket_return);

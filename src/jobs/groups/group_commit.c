@@ -119,10 +119,10 @@ required_lock_level(const GroupCommitState *state, const GroupCommitEntry *group
 static void
 summarize_actions(GroupCommitState *state, GroupCommitEntry *group, const int *order, int n)
 {
-	*group = (GroupCommitEntry){.queue_id = GROUP_ACTION(order[0])->queue_id,
-								.key = GROUP_ACTION(order[0])->key,
-								.action_indexes = order,
-								.nactions = n};
+	*group = (GroupCommitEntry) {.queue_id = GROUP_ACTION(order[0])->queue_id,
+								 .key = GROUP_ACTION(order[0])->key,
+								 .action_indexes = order,
+								 .nactions = n};
 	for (int i = 0; i < n; i++)
 		group->njoins += GROUP_ACTION(order[i])->kind == GROUP_ACTION_JOIN;
 	for (int i = 0; i < n; i++)
@@ -373,10 +373,10 @@ defer_ticket_update(GroupCommitState *state, GroupCommitEntry *group)
 		group_ticket_block(state, group, ticket_return);
 	else if (ticket_return)
 		group_ticket_delay(group->queue,
-						   &(Ticket){.job_id = group->id,
-									 .group_id = group->id,
-									 .from_group_seq = ticket_return->from_group_seq,
-									 .leases = ticket_return->leases_started},
+						   &(Ticket) {.job_id = group->id,
+									  .group_id = group->id,
+									  .from_group_seq = ticket_return->from_group_seq,
+									  .leases = ticket_return->leases_started},
 						   due);
 	else if (group->backlog_changed)
 		group_ticket_schedule_recheck(group->queue, group->id, 0, due);

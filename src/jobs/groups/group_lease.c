@@ -199,7 +199,7 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 	int n = 0;
 
 	DEBUG_POINT("group-took");
-	turn->settings = (GroupSettings){.concurrency = queue->group_concurrency, .weight = 1};
+	turn->settings = (GroupSettings) {.concurrency = queue->group_concurrency, .weight = 1};
 	turn->not_before = DT_NOBEGIN;
 	bound = group_get_seq_bound(queue->id, ticket->group_id);
 	DEBUG_POINT("group-bound");
@@ -540,7 +540,7 @@ group_lease_claim_head(GroupReleaseState *release, JobTables *tables, QueueInfo 
 	lease->attempts[0] = row.attempt + 1;
 	lease->group_seqs[0] = row.group_seq;
 	group_lease_begin_release(release, tables, queue, lease);
-	release->ticket_return = (GroupTicketReturn){
+	release->ticket_return = (GroupTicketReturn) {
 		.from_group_seq = row.group_seq, .lane = LANE_GROUP, .clears_alarm = true};
 	if (!store_try_delete(backlog, &row.tid, snapshot))
 	{

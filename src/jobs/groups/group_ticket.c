@@ -144,12 +144,12 @@ insert_delayed_ticket(StoreTable *delayed, QueueInfo *queue, Ticket ticket, Time
 static Ticket
 make_group_ticket(const GroupCommitEntry *group, int16 priority, int64 from_group_seq)
 {
-	return (Ticket){.job_id = group->id,
-					.group_id = group->id,
-					.queue_id = group->queue->id,
-					.priority = priority,
-					.from_group_seq = from_group_seq,
-					.leases = group->leases_started};
+	return (Ticket) {.job_id = group->id,
+					 .group_id = group->id,
+					 .queue_id = group->queue->id,
+					 .priority = priority,
+					 .from_group_seq = from_group_seq,
+					 .leases = group->leases_started};
 }
 
 /*
@@ -186,7 +186,7 @@ group_ticket_set_alarm(GroupCommitState *state, GroupCommitEntry *group)
 
 	if (due != 0)
 		insert_delayed_ticket(store_ensure_open(&state->delayed, TABLE_DELAYED), group->queue,
-							  (Ticket){.job_id = group->head.group_seq, .group_id = group->id},
+							  (Ticket) {.job_id = group->head.group_seq, .group_id = group->id},
 							  due);
 }
 

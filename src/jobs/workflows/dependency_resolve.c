@@ -324,15 +324,15 @@ collect_finished_job(ResolveState *state, DependencyAction *action)
 		outcome_save(&state->lookup.outcome_table, action);
 	if (resolve_now)
 		add_finished_job(state,
-						 (FinishedDependency){.id = action->job_id,
-											  .min_dependent_id = FIRST_JOB_ID,
-											  .action_index = save_outcome || action->outcome_saved
-																  ? -1
-																  : state->next_action_index,
-											  .outcome = action->outcome,
-											  .dead_command_id = action->dead_command_id,
-											  .revive_seq = -1,
-											  .lock_mode = JOB_LOCK_FINISH});
+						 (FinishedDependency) {.id = action->job_id,
+											   .min_dependent_id = FIRST_JOB_ID,
+											   .action_index = save_outcome || action->outcome_saved
+																   ? -1
+																   : state->next_action_index,
+											   .outcome = action->outcome,
+											   .dead_command_id = action->dead_command_id,
+											   .revive_seq = -1,
+											   .lock_mode = JOB_LOCK_FINISH});
 	else
 		defer_resolution(state, action->job_id, FIRST_JOB_ID);
 }
@@ -372,7 +372,7 @@ collect_unverified_dependency(ResolveState *state, const DependencyAction *actio
 		unverified->lock_mode |= mode;
 	}
 	else
-		*unverified = (UnverifiedDependency){
+		*unverified = (UnverifiedDependency) {
 			.id = action->other_job_id, .min_dependent_id = action->job_id, .lock_mode = mode};
 }
 
@@ -440,9 +440,9 @@ collect_cancelled_parent(ResolveState *state, const DependencyAction *action)
 	if (state->members == NULL)
 		state->members = create_job_hash("jobq members", sizeof(VisitedMember));
 	parent = palloc(sizeof(CancelledParent));
-	*parent = (CancelledParent){.id = action->job_id,
-								.cancel_seq = action->cancel_seq,
-								.may_be_batch = action->other_job_id != 0};
+	*parent = (CancelledParent) {.id = action->job_id,
+								 .cancel_seq = action->cancel_seq,
+								 .may_be_batch = action->other_job_id != 0};
 	state->parents = lappend(state->parents, parent);
 }
 
@@ -866,11 +866,11 @@ verify_dependency(ResolveState *state, UnverifiedDependency *unverified)
 		unverified->finished_index = finished_jobs.nitems;
 		unverified->has_finished = true;
 		add_finished_job(state,
-						 (FinishedDependency){.id = unverified->id,
-											  .min_dependent_id = unverified->min_dependent_id,
-											  .action_index = -1,
-											  .dead_command_id = InvalidCommandId,
-											  .lock_mode = unverified->lock_mode});
+						 (FinishedDependency) {.id = unverified->id,
+											   .min_dependent_id = unverified->min_dependent_id,
+											   .action_index = -1,
+											   .dead_command_id = InvalidCommandId,
+											   .lock_mode = unverified->lock_mode});
 	}
 	if (unverified->has_finished)
 	{
@@ -1256,9 +1256,9 @@ dependency_resolve(bool prepare, bool unlimited)
 	/* PostgreSQL requires a snapshot when modifying a table that has a TOAST table. */
 	toast_snapshot = store_get_snapshot();
 	resolve_until_converged(&state);
-	scheduler_resolve_state = (SchedulerResolveState){.skipped_locked = state.skipped_locked,
-													  .nchanged = state.nchanged,
-													  .ndeferred = state.ndeferred};
+	scheduler_resolve_state = (SchedulerResolveState) {.skipped_locked = state.skipped_locked,
+													   .nchanged = state.nchanged,
+													   .ndeferred = state.ndeferred};
 	store_release_snapshot(toast_snapshot);
 	transition_end(&state.tables);
 	ExecDropSingleTupleTableSlot(state.job_slot);

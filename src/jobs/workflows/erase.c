@@ -237,5 +237,5 @@ erase_add_job(int64 job_id)
 	if (jobs_to_erase.nitems == ERASE_BATCH_SIZE)
 		erase_flush_jobs();
 	*(JobToErase *) deferred_list_append(&jobs_to_erase) =
-		(JobToErase){GetCurrentSubTransactionId(), job_id};
+		(JobToErase) {GetCurrentSubTransactionId(), job_id};
 }

@@ -109,23 +109,23 @@ save_outcome_row(OutcomeRow row)
 static OutcomeRow
 outcome_from_action(const DependencyAction *action)
 {
-	return (OutcomeRow){.job_id = action->job_id,
-						.ended = clock_now(),
-						.queue_id = action->queue_id,
-						.outcome = action->outcome};
+	return (OutcomeRow) {.job_id = action->job_id,
+						 .ended = clock_now(),
+						 .queue_id = action->queue_id,
+						 .outcome = action->outcome};
 }
 
 /* Build an outcome row from a dead letter. */
 static OutcomeRow
 outcome_from_dead_letter(TupleTableSlot *dead)
 {
-	return (OutcomeRow){.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
-						.ended = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died)),
-						.queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)),
-						.outcome = OUTCOME_DEAD,
-						.enqueued_by = slot_text(dead, Anum_dead_letter_enqueued_by),
-						.name = slot_text(dead, Anum_dead_letter_name),
-						.error = slot_text(dead, Anum_dead_letter_last_error)};
+	return (OutcomeRow) {.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
+						 .ended = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died)),
+						 .queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)),
+						 .outcome = OUTCOME_DEAD,
+						 .enqueued_by = slot_text(dead, Anum_dead_letter_enqueued_by),
+						 .name = slot_text(dead, Anum_dead_letter_name),
+						 .error = slot_text(dead, Anum_dead_letter_last_error)};
 }
 
 /* Save a job's outcome immediately, whether or not it has dependents. */
@@ -183,11 +183,11 @@ outcome_record_dismissal(TupleTableSlot *dead)
 {
 	save_schedule_run_outcome(
 		dead, Anum_dead_letter_headers,
-		(OutcomeRow){.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
-					 .queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)),
-					 .outcome = OUTCOME_DEAD,
-					 .error = slot_text(dead, Anum_dead_letter_last_error),
-					 .revived = 1});
+		(OutcomeRow) {.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
+					  .queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)),
+					  .outcome = OUTCOME_DEAD,
+					  .error = slot_text(dead, Anum_dead_letter_last_error),
+					  .revived = 1});
 }
 
 /* Record a finished job's outcome for its dependents. result and error may be NULL. */
@@ -207,7 +207,7 @@ outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz n
 	action->finished_at = now;
 	save_schedule_run_outcome(
 		job, Anum_job_headers,
-		(OutcomeRow){
+		(OutcomeRow) {
 			.job_id = action->job_id, .queue_id = queue->id, .outcome = outcome, .error = error});
 	/*
 	 * Always save a batch member's outcome. Also save the outcome if the job was previously dead,
@@ -538,7 +538,7 @@ outcome_find(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 	store_ensure_read_slot(store_ensure_open(&lookup->job_table, TABLE_JOB));
 	job = lookup->job_table->read_slot;
 	lookup->is_own_job = false;
-	lookup->row = (OutcomeRow){0};
+	lookup->row = (OutcomeRow) {0};
 	if (!store_job_fetch(lookup->job_table, snapshot, job_id, NULL, job))
 		return find_final_outcome(lookup, snapshot, job_id);
 	lookup->outcome = OUTCOME_NONE;
@@ -584,7 +584,7 @@ outcome_record_reference(int64 job_id, int32 queue_id)
 
 	Assert(xact_uses_jobq);
 
-	*job = (ReferencedJob){
+	*job = (ReferencedJob) {
 		.subid = GetCurrentSubTransactionId(), .id = job_id, .referenced_at = clock_now()};
 	(void) LockAcquire(&tag, ShareLock, false, false);
 }

@@ -236,7 +236,7 @@ signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
 	StoreTable *step = store_open_read(TABLE_STEP);
 	bool open = false;
 
-	*wait = (SignalWait){.job_id = job_id};
+	*wait = (SignalWait) {.job_id = job_id};
 	if (find_inbox(step, snapshot, job_id) && !slot_attisnull(step->read_slot, Anum_step_wait))
 		wait->name = DatumGetTextPCopy(slot_value(step->read_slot, Anum_step_wait));
 	if (wait->name && read_wait(step, snapshot, wait) && wait->outcome == SIGNAL_WAITING &&

@@ -273,10 +273,10 @@ set_deferred_progress(const Lease *lease, int position, const Jsonb *value)
 	{
 		DeferredProgress *progress = palloc(sizeof(DeferredProgress));
 
-		*progress = (DeferredProgress){*lease,
-									   position,
-									   DatumGetJsonbPCopy(PointerGetDatum(value)),
-									   {.func = reset_deferred_progress}};
+		*progress = (DeferredProgress) {*lease,
+										position,
+										DatumGetJsonbPCopy(PointerGetDatum(value)),
+										{.func = reset_deferred_progress}};
 		MemoryContextRegisterResetCallback(TopTransactionContext, &progress->reset_callback);
 		deferred_progress = lappend(deferred_progress, progress);
 	}
@@ -348,7 +348,7 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 	else if (deferred_progress != NIL)
 		result = TM_WouldBlock; /* defer this too, so that jobs are locked in call order */
 	else if (lease->group_id > 0)
-		result = try_lock_job(lease, position, LEASE_NO_KEY_UPDATE, NULL, &(JobLockHolders){0});
+		result = try_lock_job(lease, position, LEASE_NO_KEY_UPDATE, NULL, &(JobLockHolders) {0});
 	else
 		result = lock_job(lease, position, LEASE_NO_KEY_UPDATE, false, NULL);
 	set_deferred_progress(lease, position, result == TM_WouldBlock ? value : NULL);
