@@ -1,6 +1,6 @@
 module jobq
 
-go 1.25.0
+go 1.27.0
 
 require (
 	github.com/jackc/pgx/v5 v5.14.1
@@ -10,6 +10,6 @@ require (
 require (
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
-	golang.org/x/sync v0.22.0 // indirect
-	golang.org/x/text v0.41.0 // indirect
+	golang.org/x/sync v0.25.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 )

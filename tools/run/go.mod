@@ -1,6 +1,6 @@
 module jobq-run
 
-go 1.26.0 // If your Go calls this version invalid, it is too old.
+go 1.27.0 // If your Go calls this version invalid, it is too old.
 
 require (
 	github.com/jackc/pgx/v5 v5.14.1

@@ -1,6 +1,6 @@
 module app
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/getsentry/sentry-go v0.50.1
