@@ -20,7 +20,7 @@ const (
 )
 
 // escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its groups match NUL, a
-// lone surrogate, and encoding/json's stand-in for invalid UTF-8.
+// lone surrogate, and the stand-in for invalid UTF-8 that third-party encoders write.
 var escapePattern = regexp.MustCompile(
 	`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000)|(\\ud[89a-f]..)|(\\ufffd)|\\.`)
 
@@ -38,8 +38,8 @@ func unstorableReason(text string) string {
 	return ""
 }
 
-// unstorableJSONReason is like unstorableReason, but for JSON. mayBeRepaired means that
-// encoding/json may already have replaced invalid UTF-8 in it.
+// unstorableJSONReason is like unstorableReason, but for JSON. mayBeRepaired means that a marshal
+// method may already have replaced invalid UTF-8 in it.
 func unstorableJSONReason(text []byte, mayBeRepaired bool) string {
 	if !utf8.Valid(text) {
 		return reasonUTF8
@@ -101,7 +101,7 @@ func Escape(text string) string {
 
 // EscapeJSON is like Escape, but for the strings in JSON.
 func EscapeJSON(text []byte) []byte {
-	return escapePattern.ReplaceAllFunc(bytes.ToValidUTF8(text, []byte("\uFFFD")),
+	return escapePattern.ReplaceAllFunc(bytes.ToValidUTF8(text, replacementCharacter),
 		func(escape []byte) []byte {
 			if unstorableJSONReason(escape, false) != "" {
 				return append([]byte(`\`), escape...)

@@ -8,6 +8,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"reflect"
@@ -51,6 +52,12 @@ func EncodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
 	}
 	if check.sawRawJSON || check.sawMarshaler {
 		if problem := findUnstorable(text, check.sawMarshaler); problem != nil {
+			return nil, problem.under(root)
+		}
+	}
+	if check.sawMarshaler && bytes.Contains(text, replacementCharacter) {
+		check.findsRepairs = true
+		if problem := check.visit(reflect.ValueOf(value), 0); problem != nil {
 			return nil, problem.under(root)
 		}
 	}
@@ -132,12 +139,20 @@ func CheckIntegers(root string, text []byte, target any) error {
 
 var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 
-// withoutContents removes the input from a decoding error. encoding/json includes numbers, and
-// parsers such as that of time.Time quote their input.
+// withoutContents removes the input from a decoding error. encoding/json includes numbers and invalid
+// map keys, and parsers such as that of time.Time quote their input.
 func withoutContents(err error, keep func(error) bool) error {
-	var mismatch *json.UnmarshalTypeError
-	if errors.As(err, &mismatch) {
-		mismatch.Value, _, _ = strings.Cut(mismatch.Value, " ")
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		var input string
+		mismatch.Value, input, _ = strings.Cut(mismatch.Value, " ")
+		// The path to an invalid key ends with that key, escaped as in a JSON Pointer.
+		key := "." + string(jsontext.Pointer("").AppendToken(input)[1:])
+		if parent, isKey := strings.CutSuffix("."+mismatch.Field, key); isKey {
+			mismatch.Field = strings.TrimPrefix(parent, ".")
+		}
+		if _, quotesInput := mismatch.Err.(*json.SyntaxError); quotesInput {
+			mismatch.Err = nil
+		}
 	}
 	if keep(err) || !quotedText.MatchString(err.Error()) {
 		return err

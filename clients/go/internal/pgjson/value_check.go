@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"math"
@@ -42,6 +43,8 @@ type valueCheck struct {
 	sawRawJSON   bool
 	sawMarshaler bool
 	oneWay       reflect.Type // a type that has a marshal method but no unmarshal method
+
+	findsRepairs bool // also check each marshal method with repairsUTF8, which is slow
 }
 
 // visit returns the first problem in v, or nil if there is none.
@@ -90,6 +93,11 @@ func (c *valueCheck) visitMap(v reflect.Value, depth int) *valueProblem {
 	if v.Type() == reflect.TypeFor[map[string]any]() && v.CanInterface() {
 		return c.visitObject(v.Interface().(map[string]any), depth)
 	}
+	// Distinct keys of these types, such as 1 and "1", can have the same JSON name.
+	if t := v.Type().Key(); (t.Kind() == reflect.Interface || t.Kind() == reflect.Pointer) &&
+		v.Len() > 0 && !hasMarshalMethod(t) {
+		return &valueProblem{reason: fmt.Sprintf("is a %s, which JSON cannot represent", v.Type())}
+	}
 	for entries := v.MapRange(); entries.Next(); {
 		key := entries.Key()
 		if problem := c.visit(key, depth+1); problem != nil {
@@ -124,8 +132,28 @@ func (c *valueCheck) visitStruct(v reflect.Value, info *typeInfo, depth int) *va
 			if problem := c.visit(value, depth+1); problem != nil {
 				return problem.in("." + field.name)
 			}
+			if field.isEmbeddedMap {
+				if problem := findKeyOfField(value, info.fields); problem != nil {
+					return problem.in("." + field.name)
+				}
+			}
 		case !value.IsZero():
 			return &valueProblem{reason: omissionReason(v.Type(), info, field)}
+		}
+	}
+	return nil
+}
+
+// findKeyOfField returns a problem if an embedded map has a key that would be decoded into one of the
+// enclosing struct's fields.
+func findKeyOfField(embedded reflect.Value, fields []structField) *valueProblem {
+	var members map[string]json.RawMessage
+	_ = json.Unmarshal(marshalOrNil(embedded), &members)
+	for key := range members {
+		for _, field := range fields {
+			if field.isEncoded && !field.isEmbeddedMap && strings.EqualFold(key, field.name) {
+				return &valueProblem{reason: "has a key that conflicts with the field " + field.name}
+			}
 		}
 	}
 	return nil
@@ -137,6 +165,9 @@ func omissionReason(t reflect.Type, info *typeInfo, field structField) string {
 		return fmt.Sprintf("is a %s, whose marshal method requires a pointer: use a *%[1]s", t)
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[error]()):
 		return fmt.Sprintf("is an error (%s), whose message would be lost: use its Error method", t)
+	case field.isEmbeddedMap:
+		return fmt.Sprintf("would lose the field %s of %s, because only one map can be embedded",
+			field.name, typeName(t))
 	case field.isExported:
 		return fmt.Sprintf("would lose a field of %s, because several have the JSON name %q: "+
 			"rename one", typeName(t), field.name)
@@ -162,6 +193,9 @@ func (c *valueCheck) visitMarshaler(v reflect.Value, info *typeInfo) *valueProbl
 	if c.sawMarshaler = true; !info.unmarshals {
 		c.oneWay = v.Type()
 	}
+	if c.findsRepairs && repairsUTF8(v) {
+		return &valueProblem{reason: reasonUTF8}
+	}
 	if info.embeddedMarshaler < 0 {
 		return nil
 	}
@@ -180,14 +214,17 @@ func (c *valueCheck) visitMarshaler(v reflect.Value, info *typeInfo) *valueProbl
 	return nil
 }
 
-func marshalOrNil(v reflect.Value) []byte {
+func marshalOrNil(v reflect.Value, options ...json.Options) []byte {
 	if v.CanAddr() {
 		v = v.Addr()
 	}
 	if !v.CanInterface() {
 		return nil
 	}
-	text, _ := json.Marshal(v.Interface())
+	text, err := jsonv2.Marshal(v.Interface(), json.DefaultOptionsV1(), jsonv2.JoinOptions(options...))
+	if err != nil {
+		return nil
+	}
 	return text
 }
 
@@ -209,6 +246,8 @@ type structField struct {
 	isTagged   bool
 	omitsZero  bool
 	isEncoded  bool
+
+	isEmbeddedMap bool // a map or raw object with the embed option, whose keys join the struct's
 }
 
 var (
@@ -223,11 +262,13 @@ func typeInfoOf(t reflect.Type) *typeInfo {
 	pointer := reflect.PointerTo(t)
 	info := &typeInfo{
 		isAlwaysSafe: isPlainInteger(t) || t == reflect.TypeFor[time.Time]() ||
+			t == reflect.TypeFor[json.Number]() ||
 			(t.Kind() == reflect.Slice || t.Kind() == reflect.Array) &&
 				isPlainInteger(t.Elem()) && !hasMarshalMethod(pointer),
 		marshals:        hasMarshalMethod(t),
 		pointerMarshals: hasMarshalMethod(pointer),
 		unmarshals: pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) ||
+			pointer.Implements(reflect.TypeFor[jsonv2.UnmarshalerFrom]()) ||
 			pointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()),
 		embeddedMarshaler: -1,
 	}
@@ -253,7 +294,9 @@ func isPlainInteger(t reflect.Type) bool {
 
 func hasMarshalMethod(t reflect.Type) bool {
 	return t.Implements(reflect.TypeFor[json.Marshaler]()) ||
-		t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+		t.Implements(reflect.TypeFor[jsonv2.MarshalerTo]()) ||
+		t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) ||
+		t.Implements(reflect.TypeFor[encoding.TextAppender]())
 }
 
 // collectFields lists the fields of a struct that is embedded in the outer types, at this index.
@@ -266,7 +309,8 @@ func collectFields(t reflect.Type, index []int, outer []reflect.Type) (fields []
 		}
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		fieldIndex, target := append(slices.Clip(index), i), withoutPointer(f.Type)
-		isEmbeddedStruct := f.Anonymous && target.Kind() == reflect.Struct
+		embeds := f.IsExported() && name == "" && slices.Contains(strings.Split(options, ","), "embed")
+		isEmbeddedStruct := (f.Anonymous || embeds) && target.Kind() == reflect.Struct
 		if isEmbeddedStruct && name == "" && !slices.Contains(outer, target) {
 			fields = append(fields, collectFields(target, fieldIndex, outer)...)
 			continue
@@ -274,6 +318,8 @@ func collectFields(t reflect.Type, index []int, outer []reflect.Type) (fields []
 		field := structField{
 			name: f.Name, index: fieldIndex, omitsZero: strings.Contains(options, "omitzero"),
 			isExported: f.IsExported() && !isEmbeddedStruct || isEmbeddedStruct && name != "",
+			isEmbeddedMap: embeds && (target == rawMessageType ||
+				target.Kind() == reflect.Map && target.Key().Kind() == reflect.String),
 		}
 		if name != "" && field.isExported {
 			field.name, field.isTagged = name, true
@@ -304,13 +350,15 @@ func withoutPointer(t reflect.Type) reflect.Type {
 }
 
 // markEncodedFields applies encoding/json's rule for exported fields that share a name: the least
-// nested one wins, and then a tagged one. After a tie, none of them is encoded.
+// nested one wins, and then a tagged one. After a tie, none of them is encoded. Embedded maps
+// compete in the same way, whatever their names.
 func markEncodedFields(fields []structField) {
 	for i, field := range fields {
 		fields[i].isEncoded = field.isExported &&
 			!slices.ContainsFunc(fields, func(rival structField) bool {
-				if !rival.isExported || rival.name != field.name ||
-					slices.Equal(rival.index, field.index) {
+				competes := rival.isEmbeddedMap == field.isEmbeddedMap &&
+					(field.isEmbeddedMap || rival.name == field.name)
+				if !rival.isExported || !competes || slices.Equal(rival.index, field.index) {
 					return false
 				}
 				return len(rival.index) < len(field.index) ||

@@ -2,6 +2,8 @@ package pgjson
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"strings"
 	"syscall"
 	"testing"
@@ -40,12 +42,83 @@ func TestPayloadThatCannotRoundTripIsRejected(t *testing.T) {
 	}
 }
 
+type (
+	// nested has a marshal method that calls json.Marshal, and a field that it doesn't store.
+	nested struct {
+		text   string
+		digest []byte
+		self   *nested
+	}
+	rawByte  byte
+	appender struct{ Kept, Lost string }
+	streamed struct{ text string }
+)
+
+func (v nested) MarshalJSON() ([]byte, error) { return json.Marshal(v.text) }
+
+func (v rawByte) MarshalText() ([]byte, error) { return []byte{byte(v)}, nil }
+
+func (v appender) AppendText(out []byte) ([]byte, error) { return append(out, v.Kept...), nil }
+
+func (v streamed) MarshalJSONTo(out *jsontext.Encoder) error {
+	return jsonv2.MarshalEncode(out, v.text)
+}
+
+func (v *streamed) UnmarshalJSONFrom(in *jsontext.Decoder) error {
+	return jsonv2.UnmarshalDecode(in, &v.text)
+}
+
+func TestCheckFollowsMarshalMethodsAndTags(t *testing.T) {
+	type inner struct{ ID int }
+	type withStruct struct {
+		ID    int
+		Inner inner `json:",embed"`
+	}
+	type withMap struct {
+		ID   int
+		Rest map[string]int `json:",embed"`
+	}
+	type withTwoMaps struct {
+		withMap
+		Raw json.RawMessage `json:",embed"`
+	}
+	cycle := &nested{text: "a\ufffd", digest: []byte("\xff\x00")}
+	cycle.self = cycle
+
+	for _, test := range []struct {
+		value any
+		why   string // empty if the value is accepted
+	}{
+		{[]nested{{text: "\ufffd"}, {text: "<\xff"}}, "value[1] is not valid UTF-8"},
+		{cycle, ""},
+		{rawByte(0xff), "value is not valid UTF-8"},
+		{map[rawByte]int{0xff: 1}, "value has a key that is not valid UTF-8"},
+		{appender{Kept: "\x00"}, "value contains a NUL"},
+		{appender{Lost: "\x00"}, ""},
+		{streamed{"a\ufffd"}, ""},
+		{streamed{"a\xff"}, "value is not valid UTF-8"},
+		{map[any]int{1: 1, "1": 2}, "which JSON cannot represent"},
+		{map[*string]int{new("a"): 1, new("a"): 2}, "which JSON cannot represent"},
+		{withStruct{1, inner{2}}, `several have the JSON name "ID"`},
+		{withMap{1, map[string]int{"Rest": 2}}, ""},
+		{withMap{1, map[string]int{"id": 2}}, "value.Rest has a key that conflicts with the field ID"},
+		{withTwoMaps{withMap{1, map[string]int{"a": 2}}, []byte(`{}`)}, "only one map"},
+	} {
+		_, err := EncodeRoundTrip("value", test.value)
+		if (err == nil) != (test.why == "") || err != nil && !strings.Contains(err.Error(), test.why) {
+			t.Errorf("EncodeRoundTrip(%#v) error = %v, want %q", test.value, err, test.why)
+		}
+	}
+}
+
 func TestErrorsOmitTheValue(t *testing.T) {
 	_, rounded := EncodePayload(map[string]any{"card": int64(4242424242424242433)})
 	for _, err := range []error{
 		rounded,
 		Decode("payload", []byte(`{"Pin": 4242}`), new(struct{ Pin int8 }), keepNone),
 		Decode("payload", []byte(`{"At": "4242 secret"}`), new(struct{ At time.Time }), keepNone),
+		Decode("payload", []byte(`{"4242": 1}`), new(map[int8]int), keepNone),
+		Decode("payload", []byte(`{"M": {"4242/a.b c": 1}}`), new(struct{ M map[int]int }), keepNone),
 		Decode("payload", []byte(`{"N": "x4242"}`), new(struct {
 			N int `json:",string"`
 		}), keepNone),
