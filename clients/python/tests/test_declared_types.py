@@ -146,6 +146,24 @@ def test_a_child_type_can_be_declared_in_three_places(db, queue, jobs):
     assert seen == [[quote("1.10")] * 4] * 2
 
 
+def test_a_type_alias_stands_for_its_value(db, queue):
+    type Outcome = Quote | Exception
+    type Quotes = list[Quote]
+    seen = []
+
+    @jobq.job_many(queue=queue, size=2, wait=0)
+    def double(quotes: Quotes) -> list[Outcome]:
+        return [Quote(2 * each.price) for each in quotes]
+
+    @jobq.job(queue=queue)
+    def parent(_, job):
+        seen.append(job.run_many("double", double, [quote("1.10")]))
+
+    parent.enqueue(db, None)
+    run_all(db, [parent, double])
+    assert seen == [[quote("2.20")]]
+
+
 def test_a_child_result_of_another_type_is_fatal():
     child = jobq.job(queue="unused")(lambda _: "none")
     parent = jobq.job(queue="unused")(lambda _, job: job.run("a", child, 1, returns=Decimal))

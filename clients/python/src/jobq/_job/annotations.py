@@ -53,7 +53,12 @@ def resolve(annotation: Any, namespace: dict[str, Any] | None) -> Any:
     Raises NameError if this one does.
     """
     holder = types.SimpleNamespace(__annotations__={"value": annotation})
-    return typing.get_type_hints(holder, namespace or {}, include_extras=True)["value"]
+    return _unalias(typing.get_type_hints(holder, namespace or {}, include_extras=True)["value"])
+
+
+def _unalias(hint: Any) -> Any:
+    """Returns the type that a `type` statement names, which may be a list or a union."""
+    return _unalias(hint.__value__) if isinstance(hint, typing.TypeAliasType) else hint
 
 
 def is_json_type(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
@@ -73,6 +78,7 @@ def result_type(hint: Any, returns_list: bool = False) -> Any:
 
     That leaves out awaitables, outcomes such as `Snooze`, and the list from a bulk handler.
     """
+    hint = _unalias(hint)
     origin, inner = typing.get_origin(hint), typing.get_args(hint)
     if origin in (collections.abc.Awaitable, collections.abc.Coroutine) and inner:
         return result_type(inner[-1], returns_list)
