@@ -14,11 +14,12 @@ CDPATH='' cd "$(dirname "$0")/../.." || exit 1
 suite=$1
 shift
 
-# Run "make installcheck". Callers select the tests by overriding make variables.
+# Run "make installcheck". Callers select the tests by overriding make variables. PGXS would replace
+# the environment's PYTHON.
 installcheck()
 {
 	as_pg make -s -C "$work" installcheck PG_CONFIG="$JOBQ_BIN/pg_config" \
-		PROVE_FLAGS=--timer "$@"
+		PYTHON="$PYTHON" PROVE_FLAGS=--timer "$@"
 }
 
 # Filter the given files down to those in the quick set.
