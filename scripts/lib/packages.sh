@@ -47,13 +47,6 @@ install_venv()
 	install_once "$1" "$(python3 -VV && cat "$2")" fill_venv "$1" "$2"
 }
 
-# prefer_packages DIRECTORY REQUIREMENTS: like install_venv, but add the packages to PYTHONPATH,
-# where they override those of any other environment.
-prefer_packages()
-{
-	install_venv "$1" "$2" && PYTHONPATH+=:$(echo "$1"/lib/*/site-packages)
-}
-
 fill_npm()
 {
 	cp "$2"/package*.json "$1/" && npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund

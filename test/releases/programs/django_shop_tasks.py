@@ -4,11 +4,7 @@ import os
 import sys
 
 import jobq
-
-try:
-    from django.tasks import task
-except ImportError:  # before Django 6
-    from django_tasks import task
+from django.tasks import task
 
 
 @task(queue_name="django", max_attempts=2)

@@ -9,9 +9,9 @@ import os
 
 import django
 from django.conf import settings
-from django.tasks import task
 from django.core.management import call_command
 from django.db import close_old_connections, connection, transaction
+from django.tasks import task
 
 from .common import SLOTS, producer_of
 

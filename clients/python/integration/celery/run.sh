@@ -11,8 +11,9 @@ CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 
 if [ "${1:-}" = --oldest ]; then
 	shift
-	prefer_packages "$CLIENTS_DIR/celery-oldest" \
-		clients/python/integration/celery/requirements-oldest.txt || exit 1
+	oldest=$CLIENTS_DIR/celery-oldest
+	install_venv "$oldest" clients/python/integration/celery/requirements-oldest.txt || exit 1
+	PYTHONPATH+=:$(echo "$oldest"/lib/*/site-packages)
 fi
 
 jobq_start fsync=off max_connections=200

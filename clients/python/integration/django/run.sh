@@ -1,8 +1,6 @@
 #!/bin/bash
 # Runs a small Django project's tests as a developer would: as a non-superuser with CREATEDB, on a
 # server configured as in doc/guides/testing.md. The last line of output is "N passed, N failed".
-#
-# The tests are repeated with the Django version in requirements-oldest.txt.
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
@@ -29,13 +27,6 @@ nothing_is_left()
 	! jobq_sql "SELECT datname FROM pg_database WHERE datname ~ 'shop'" | grep .
 }
 
-test_in_parallel()
-{
-	check "Django $(manage --version): manage.py test --parallel 4" \
-		manage test shop --noinput --parallel 4
-	check 'manage.py test --parallel drops its databases' nothing_is_left
-}
-
 jobq_start fsync=off jobq.test=on
 jobq_sql 'CREATE ROLE developer LOGIN CREATEDB; CREATE ROLE support ROLE developer' || exit 1
 
@@ -43,10 +34,8 @@ check 'manage.py test' manage test shop --noinput --exclude-tag slow
 check 'manage.py test drops its database' nothing_is_left
 check 'pytest-django, without migrations' run_pytest --no-migrations $project/with_pytest.py
 check 'pytest-django drops its database' nothing_is_left
-test_in_parallel
-
-prefer_packages "$CLIENTS_DIR/django-oldest" $project/requirements-oldest.txt || exit 1
-test_in_parallel
+check 'manage.py test --parallel 4' manage test shop --noinput --parallel 4
+check 'manage.py test --parallel drops its databases' nothing_is_left
 
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]

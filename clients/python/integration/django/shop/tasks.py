@@ -7,18 +7,13 @@ import pathlib
 import signal
 import threading
 
-import django
 import jobq
 from asgiref.local import Local
 from django.db import connection
+from django.tasks import signals, task
 from django.utils import timezone, translation
 
 from shop.models import Order
-
-if django.VERSION >= (6, 0):
-    from django.tasks import signals, task
-else:
-    from django_tasks import signals, task
 
 
 @task

@@ -1,7 +1,5 @@
 """Tests the dashboard with Django's authentication. See tools/web/test/mounts for other tests."""
 
-import subprocess
-import sys
 from unittest import mock
 
 from django.contrib import admin
@@ -14,15 +12,6 @@ from jobq.django import dashboard
 from jobq.django.testing import run_tasks
 
 from .tasks import echo, misbehave
-
-WITHOUT_TASKS = """
-import sys
-sys.modules["django_tasks"] = sys.modules["django.tasks"] = None
-from django.conf import settings
-settings.configure()
-from jobq.django import dashboard
-dashboard()
-"""
 
 
 class TwoFactorSite(admin.AdminSite):
@@ -86,9 +75,6 @@ class Dashboard(TestCase):
 
     def test_url_cannot_hide_the_admin_pages_of_an_application(self):
         self.assertFalse(reverse("jobq-dashboard").split("/")[2].isidentifier())
-
-    def test_dashboard_does_not_need_the_tasks_framework(self):
-        subprocess.run([sys.executable, "-BPc", WITHOUT_TASKS], check=True)
 
     @modify_settings(
         MIDDLEWARE={

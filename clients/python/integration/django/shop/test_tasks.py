@@ -19,11 +19,11 @@ from django.contrib.auth.models import User
 from django.core import checks
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings, tag
 from django.utils import timezone, translation
 from jobq.django import JobError
 from jobq.django._handler import database_url
-from jobq.django._interface import InvalidTask, TaskResultDoesNotExist
 from jobq.django.testing import reset_tasks, run_tasks
 
 from shop.models import Order

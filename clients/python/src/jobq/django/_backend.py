@@ -13,7 +13,13 @@ from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.db import DEFAULT_DB_ALIAS, connections
+from django.tasks import TaskResultStatus, base, signals, task_backends
+from django.tasks.backends.base import BaseTaskBackend
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.utils import timezone
+
+# This is undocumented, but it is the only way to tell which values a task result accepts.
+from django.utils.json import normalize_json
 from django.utils.module_loading import import_string
 
 from .._checks import option_hint
@@ -29,15 +35,14 @@ from .._job.middleware import NewJob
 from .._job.run import DEFAULT_PRIORITY
 from .._text import Interval
 from ..errors import ResultDropped
-from . import _interface, _stored
-from ._interface import TaskResultStatus, normalize_json
+from . import _stored
 
 QUEUE_DEFAULTS = {"max_attempts": 1}  # Django tasks aren't retried by default
 MIDDLEWARE_OPTIONS = ("around_job", "around_enqueue")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class Task(_interface.Task):
+class Task(base.Task):
     """A Django task with jobq's extra options, which you pass to `@task`."""
 
     max_attempts: int | None = None
@@ -65,7 +70,7 @@ class Task(_interface.Task):
     """
 
 
-class TaskResult(_interface.TaskResult):
+class TaskResult(base.TaskResult):
     """Django's `TaskResult`, whose `return_value` raises `ResultDropped` if it was not stored."""
 
     __slots__ = ()
@@ -79,10 +84,10 @@ class TaskResult(_interface.TaskResult):
         return value
 
 
-def import_task(path: str | None) -> _interface.Task:
+def import_task(path: str | None) -> base.Task:
     """Imports a task. Raises ImportError, or SuspiciousOperation if the object isn't a task."""
     task = import_string(path or "")
-    if not isinstance(task, _interface.Task):
+    if not isinstance(task, base.Task):
         raise SuspiciousOperation(f"{path} is not a task")
     return task
 
@@ -101,7 +106,7 @@ def _task_status(job: JobInfo) -> TaskResultStatus:
     return TaskResultStatus.RUNNING if job.state == "active" else TaskResultStatus.READY
 
 
-class Backend(_interface.BaseTaskBackend):
+class Backend(BaseTaskBackend):
     """The jobq backend for Django's `TASKS` setting. Its `OPTIONS` are:
 
     - `database`: an alias in `DATABASES`. Defaults to `"default"`.
@@ -152,7 +157,7 @@ class Backend(_interface.BaseTaskBackend):
         """Raises `InvalidTask` if Django rejects the task, or this backend cannot run it."""
         super().validate_task(task)
         if getattr(task, "atomic", False) and self.task_database != self.database:
-            raise _interface.InvalidTask(
+            raise InvalidTask(
                 f"{task.module_path} has atomic=True, which only protects writes to database"
                 f" {self.database!r}, where its jobs are stored. Remove atomic=True and make the"
                 " task idempotent. If your tasks' data is in that database too, add"
@@ -161,9 +166,7 @@ class Backend(_interface.BaseTaskBackend):
         for name in ("group_key", "unique_key"):
             key = getattr(task, name, None)
             if key is not None and not callable(key):
-                raise _interface.InvalidTask(
-                    f"{name} must be a function that takes the task's arguments."
-                )
+                raise InvalidTask(f"{name} must be a function that takes the task's arguments.")
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Enqueues the task in the current database transaction, and returns its `TaskResult`."""
@@ -203,7 +206,7 @@ class Backend(_interface.BaseTaskBackend):
                 worker_ids=[],
                 **call,
             )
-        _interface.signals.task_enqueued.send(type(self), task_result=result)
+        signals.task_enqueued.send(type(self), task_result=result)
         return result
 
     def _send(self, job: NewJob, options: dict[str, Any]) -> drivers.QueryPlan[int]:
@@ -246,9 +249,9 @@ class Backend(_interface.BaseTaskBackend):
         try:
             if job is not None:
                 return self.to_task_result(job, job.payload)
-        except (ImportError, SuspiciousOperation, _interface.InvalidTask) as error:
-            raise _interface.TaskResultDoesNotExist(result_id) from error
-        raise _interface.TaskResultDoesNotExist(result_id)
+        except (ImportError, SuspiciousOperation, InvalidTask) as error:
+            raise TaskResultDoesNotExist(result_id) from error
+        raise TaskResultDoesNotExist(result_id)
 
     def to_task_result(self, job: JobInfo, payload: Any) -> TaskResult:
         """Internal: converts a job to a `TaskResult`. Raises the same errors as `import_task`."""
@@ -321,7 +324,7 @@ class Backend(_interface.BaseTaskBackend):
 
 def backends_for_database(database: str) -> list[Backend]:
     """Returns the jobq backends in the TASKS setting that use this database alias."""
-    backends = _interface.task_backends.all()
+    backends = task_backends.all()
     return [
         backend
         for backend in backends

@@ -15,6 +15,8 @@ from typing import Any
 
 from asgiref.sync import async_to_sync
 from django.db import connections, transaction
+from django.tasks import TaskContext, signals
+from django.utils.json import normalize_json
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
@@ -33,7 +35,6 @@ from .._worker.job_result import drop_result
 from ..errors import Discard, Snooze, raise_if_outcome, unwrap_exception_group
 from . import _stored
 from ._backend import Backend, import_task
-from ._interface import TaskContext, normalize_json, signals
 
 # Copied for each attempt, to avoid the signature inspection in Definition's constructor.
 _DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")

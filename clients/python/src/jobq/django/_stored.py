@@ -3,9 +3,10 @@
 import re
 import traceback
 
+from django.tasks.base import TaskError
+
 from .._job.error_summary import summary_line
 from .._job.error_text import message_with_class, root_causes
-from ._interface import TaskError
 
 MAX_ERROR_BYTES = 7900  # leaves room for the "[...]" marker within the worker's own limit
 _HEADLINE_PATTERN = re.compile(r"(\w+(?:\.[\w<>]+)+):(?:[ ;].*)?\n")

@@ -7,6 +7,7 @@ from django.contrib import admin
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.db import DataError, connections, transaction
 from django.http import Http404, HttpResponse
+from django.tasks import task_backends
 from django.template.response import TemplateResponse
 from django.urls import path
 
@@ -14,7 +15,6 @@ from .._client.manage_jobs import get_job
 from .._db.json import unpack
 from ._backend import Backend
 from ._dashboard import hides_payloads
-from ._interface import task_backends
 from .apps import has_extension
 from .models import Job
 

@@ -4,11 +4,11 @@ They require a test database, in which the `jobq.test` setting is on.
 """
 
 from django.db import connections
+from django.tasks import task_backends
 
 from .._text import Interval
 from .._worker.inline import run_inline
 from ._handler import make_handler
-from ._interface import task_backends
 from .apps import reset
 
 __all__ = ["reset_tasks", "run_tasks"]
