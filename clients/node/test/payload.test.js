@@ -27,6 +27,13 @@ test('large numbers in payloads and results keep their value and type', async (t
 	await verify();
 });
 
+test('a large integer from JSON.rawJSON() keeps its digits', async (t) => {
+	const job = jobq.defineJob('echo', { queue: await queue(t) });
+	const id = await job.enqueue(db, {});
+	await work(job, () => [JSON.rawJSON('12345678901234567891'), 2 ** 70]);
+	assert.deepEqual((await jobq.getJob(db, id)).result, [12345678901234567891n, 2 ** 70]);
+});
+
 test('large and small payloads arrive unchanged in one claim', async (t) => {
 	const job = jobq.defineJob('echo', { queue: await queue(t) });
 	const long = '",\t[\n'.repeat(2000);

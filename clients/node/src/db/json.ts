@@ -3,7 +3,16 @@
 // Integers that a number cannot hold exactly are decoded as bigint. Large numbers are therefore
 // written with a fraction, which PostgreSQL preserves, so that they come back as numbers.
 
-import { randomUUID } from 'crypto';
+// ESLint and TypeDoc run on TypeScript 6, which has no types for these parts of ES2026.
+interface SourceTextJson {
+	parse(
+		text: string,
+		revive: (key: string, value: unknown, context: { source: string }) => unknown,
+	): unknown;
+	rawJSON(text: string): object;
+}
+
+const json = JSON as unknown as SourceTextJson;
 
 // Writing out \d 16 times is faster than \d{16}, because it lets the regex engine skip ahead
 // instead of examining every character.
@@ -12,33 +21,20 @@ const SIXTEEN_DIGITS = new RegExp('\\d'.repeat(16));
 // match 16 digits: every claim contains microsecond timestamps of that length, and would take the
 // slow path.
 const LONG_INTEGER = /(?:^|[\s,:[])-?(?:9\d{15}|\d{17})/;
-const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.e+-]*/g;
-const BIGINT_MARKER = `bigint ${randomUUID()} `; // prefix for bigints encoded as strings
-const QUOTED_BIGINT = new RegExp(`"${BIGINT_MARKER}(-?\\d+)"`, 'g');
+const POSITIVE_EXPONENT = /(?:^|[,:[])-?\d(?:\.\d+)?e\+/;
 
 const hasLongInteger = (text: string) => SIXTEEN_DIGITS.test(text) && LONG_INTEGER.test(text);
-export const exceedsSafeInteger = (token: string | bigint) =>
-	Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
-
-// Replaces each number outside the safe integer range with replace(number). We track quotes by
-// hand, because a regex that matched whole strings would overflow the stack on millions of escapes.
-function replaceUnsafeNumbers(text: string, replace: (number: string) => string): string {
-	let inString = false;
-	return text.replace(ESCAPE_QUOTE_OR_NUMBER, (token) => {
-		if (token === '"') inString = !inString;
-		return !inString && exceedsSafeInteger(token) ? replace(token) : token;
-	});
-}
+const mayHaveLargeNumber = (text: string) =>
+	hasLongInteger(text) || (text.includes('e+') && POSITIVE_EXPONENT.test(text));
+export const exceedsSafeInteger = (value: number | bigint) =>
+	Math.abs(Number(value)) > Number.MAX_SAFE_INTEGER;
 
 // Like JSON.parse(), but decodes large integers as bigint. The result is not validated against T.
 export function parse<T = unknown>(text: string): T {
 	if (!hasLongInteger(text)) return JSON.parse(text) as T;
-	const marked = replaceUnsafeNumbers(text, (n) =>
-		/^-?\d+$/.test(n) ? `"${BIGINT_MARKER}${n}"` : n,
-	);
-	return JSON.parse(marked, (_, value: unknown) =>
-		typeof value === 'string' && value.startsWith(BIGINT_MARKER)
-			? BigInt(value.slice(BIGINT_MARKER.length))
+	return json.parse(text, (_, value, { source }) =>
+		typeof value === 'number' && exceedsSafeInteger(value) && /^-?\d+$/.test(source)
+			? BigInt(source)
 			: value,
 	) as T;
 }
@@ -54,9 +50,10 @@ export function sortKeys(value: unknown): unknown {
 	return Object.fromEntries(entries.map(([key, member]) => [key, sortKeys(member)]));
 }
 
-function markLargeFloats(text: string | undefined): string | undefined {
-	if (text === undefined || !(hasLongInteger(text) || text.includes('e+'))) return text;
-	return replaceUnsafeNumbers(text, (n) => `${BigInt(Number(n))}.0`);
+function encodeLargeFloat(value: unknown): unknown {
+	const isLarge =
+		typeof value === 'number' && Number.isFinite(value) && exceedsSafeInteger(value);
+	return isLarge ? json.rawJSON(`${BigInt(value)}.0`) : value;
 }
 
 // Like stringify(), but passes each nested value through replace(), along with what that value was
@@ -65,10 +62,11 @@ export function stringifyWith(
 	value: unknown,
 	replace: (part: unknown, original: unknown) => unknown,
 ): string | undefined {
-	function mark(this: Record<string, unknown>, key: string, part: unknown) {
-		return typeof part === 'bigint' ? `${BIGINT_MARKER}${part}` : replace(part, this[key]);
+	function encode(this: Record<string, unknown>, key: string, part: unknown) {
+		if (typeof part === 'bigint') return json.rawJSON(String(part));
+		return encodeLargeFloat(replace(part, this[key]));
 	}
-	return markLargeFloats(JSON.stringify(value, mark))?.replace(QUOTED_BIGINT, '$1');
+	return JSON.stringify(value, encode);
 }
 
 // Serializes a value, with support for bigint. Like JSON.stringify(), it returns undefined if the
@@ -77,8 +75,10 @@ export function stringify(value: Record<string, unknown>): string;
 export function stringify(value: unknown): string | undefined;
 export function stringify(value: unknown): string | undefined {
 	try {
-		return markLargeFloats(JSON.stringify(value));
+		const text = JSON.stringify(value);
+		if (text === undefined || !mayHaveLargeNumber(text)) return text;
 	} catch {
-		return stringifyWith(value, (part) => part);
+		// The value may contain a bigint. Any other error is thrown again below.
 	}
+	return stringifyWith(value, (part) => part);
 }
