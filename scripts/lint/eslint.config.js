@@ -19,7 +19,7 @@ module.exports = defineConfig([
 	{
 		files: ['**/*.{js,cjs}'],
 		ignores: ['tools/web/page/**'],
-		languageOptions: { ecmaVersion: 2022, sourceType: 'commonjs', globals: globals.node },
+		languageOptions: { sourceType: 'commonjs', globals: globals.node },
 	},
 	{
 		files: ['tools/web/page/*.js'],

@@ -6,10 +6,6 @@ CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
 
 bash scripts/install-deps.sh node || exit 1
-if ! printf '%s\n' v20.9 "$(node --version)" | sort -C -V; then
-	echo "Next.js needs Node.js 20.9, and this is $(node --version)"
-	exit 77
-fi
 . scripts/lib/server.sh
 . scripts/lib/packages.sh
 cache=$CLIENTS_DIR/bundlers

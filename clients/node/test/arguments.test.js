@@ -3,7 +3,7 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
-const postgres = require('postgres');
+const postgres = require('postgres').default;
 const jobq = require('..');
 
 const db = { query: () => assert.fail('the call reached the database') };

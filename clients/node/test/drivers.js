@@ -26,10 +26,9 @@ async function pg(url) {
 	return { begin, db: pool, close: () => pool.end() };
 }
 
-// postgres.js 3 exports the function directly, while version 4 uses a default export.
 function openPostgresJs(url) {
-	const postgres = require('postgres');
-	return (postgres.default ?? postgres)(url, { max: 2, prepare: false, onnotice: () => {} });
+	const postgres = require('postgres').default;
+	return postgres(url, { max: 2, prepare: false, onnotice: () => {} });
 }
 
 // Without a timeout, end() waits forever for a statement whose connection was lost.
@@ -40,7 +39,7 @@ async function postgresJs(url) {
 	return { begin: (work) => sql.begin(work), db: sql, close: () => closePostgresJs(sql) };
 }
 
-async function prisma(url) {
+async function prisma7(url) {
 	const { PrismaClient } = require('@prisma/client');
 	const { PrismaPg } = require('@prisma/adapter-pg');
 	const client = new PrismaClient({
@@ -52,6 +51,15 @@ async function prisma(url) {
 		db: client,
 		close: () => client.$disconnect(),
 	};
+}
+
+async function prisma8(url) {
+	const postgres = require('@prisma/orm-postgres/runtime').default;
+	const builder = require('@prisma/orm-postgres/contract-builder');
+	const requiredCapabilities = [...builder.postgres15, ...builder.postgresDriver];
+	const contract = builder.defineContract({ requiredCapabilities }, () => ({ models: {} }));
+	const db = postgres({ contract, url, verifyContractSignature: false });
+	return { begin: (work) => db.transaction(work), db, close: () => db.close() };
 }
 
 async function drizzle(url) {
@@ -91,7 +99,8 @@ async function typeorm(url) {
 module.exports = {
 	pg,
 	'postgres.js': postgresJs,
-	prisma,
+	'prisma 7': prisma7,
+	'prisma 8': prisma8,
 	drizzle,
 	'drizzle on postgres.js': drizzlePostgresJs,
 	knex,

@@ -128,6 +128,7 @@ for (const [name, connect] of Object.entries(drivers)) {
 				jobs: [await jobq.getJob(db, id)],
 				cursor: null,
 			});
+			assert.equal((await jobq.queryJobs(db, { queues: [name] })).total, 2);
 			assert.ok((await jobq.explainJob(db, id)).some(({ kind }) => kind === 'queue_paused'));
 			assert.equal(await jobq.retryDeadJobs(db, name, { jobIds: [id] }), 0);
 			assert.deepEqual(await jobq.deleteJobs(db, ['1', id]), ['not_found', 'ok']);

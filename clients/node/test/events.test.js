@@ -3,8 +3,8 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
-const { Pool } = require('pg');
 const { defineJob, follow, subscribe } = require('..');
+const drivers = require('./drivers');
 const { url, sql, queue } = require('./support');
 
 const db = { query: sql };
@@ -51,7 +51,7 @@ test('an invalid subscription fails with a hint and does not affect others', asy
 		subscribe(db, 'missing'),
 		subscribe(db, name, { events: ['completed'] }),
 		subscribe(db, name, { events: ['death'] }),
-		subscribe(db, name, { signal: globalThis.AbortSignal.abort() }),
+		subscribe(db, name, { signal: AbortSignal.abort() }),
 	]);
 	assert.match(missing.reason.message, /createQueue\(db, 'missing', { events: \['all'\]/);
 	const hint = /createQueue\(db, 'queue .*', { events: \['dead', 'completed'\]/;
@@ -80,7 +80,7 @@ test('only established streams wait out an outage, until they are aborted', asyn
 	const id = await defineJob('mail', { queue: name }).enqueue(db, {});
 	await sql("SELECT jobq.log(job_id, token, '[1]') FROM jobq.dequeue($1)", [name]);
 	const pool = unreliablePool(t);
-	const stop = new globalThis.AbortController();
+	const stop = new AbortController();
 	const events = await subscribe(pool, name, { signal: stop.signal });
 	const lines = follow(pool, id, { signal: stop.signal });
 	assert.equal((await lines.next()).value.line, 1);
@@ -99,9 +99,15 @@ test('only established streams wait out an outage, until they are aborted', asyn
 	assert.deepEqual([(await last).done, (await line).done], [true, true]);
 });
 
-test('closing the pool fails its subscriptions', async (t) => {
-	const pool = new Pool({ connectionString: url });
-	const events = await subscribe(pool, await queue(t, "events => '{all}'"));
-	await pool.end();
-	await assert.rejects(events.next(), /after calling end/);
-});
+// Prisma 7 is left out, because it reconnects after $disconnect().
+for (const name of Object.keys(drivers).filter((one) => one !== 'prisma 7')) {
+	test(`${name}: closing the pool fails its subscriptions`, async (t) => {
+		const driver = await drivers[name](url);
+		const watched = await queue(t, "events => '{all}'");
+		const events = await subscribe(driver.db, watched, { signal: AbortSignal.timeout(60000) });
+		const id = await defineJob('mail', { queue: watched }).enqueue(db, {});
+		assert.equal((await events.next()).value.jobId, id);
+		await driver.close();
+		await assert.rejects(events.next());
+	});
+}

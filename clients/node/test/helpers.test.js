@@ -143,17 +143,15 @@ test('runAll() respects rate limits and rethrows handler errors', async (t) => {
 
 test("a handler's span is linked to the span that enqueued the job", async (t) => {
 	const api = require('@opentelemetry/api');
-	const {
-		BasicTracerProvider,
-		InMemorySpanExporter,
-		SimpleSpanProcessor,
-	} = require('@opentelemetry/sdk-trace-base');
+	const core = require('@opentelemetry/core');
+	const sdk = require('@opentelemetry/sdk-trace');
 	const { AsyncLocalStorageContextManager } = require('@opentelemetry/context-async-hooks');
-	const exporter = new InMemorySpanExporter();
-	const provider = new BasicTracerProvider({
-		spanProcessors: [new SimpleSpanProcessor(exporter)],
-	});
-	provider.register({ contextManager: new AsyncLocalStorageContextManager().enable() });
+	const exporter = new sdk.InMemorySpanExporter();
+	const spanProcessors = [new sdk.SimpleSpanProcessor({ exporter })];
+	const propagators = [new core.W3CTraceContextPropagator(), new core.W3CBaggagePropagator()];
+	api.trace.setGlobalTracerProvider(new sdk.TracerProvider({ spanProcessors }));
+	api.context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
+	api.propagation.setGlobalPropagator(new core.CompositePropagator({ propagators }));
 	t.after(() => api.trace.disable());
 	const job = defineJob('traced', { queue: await queue(t) });
 	const worker = new Worker(url, { queues: { [job.queue]: 1 }, logger: quiet });
@@ -189,7 +187,7 @@ test("a handler's span is linked to the span that enqueued the job", async (t) =
 		handled.map((span) => span.links[0].context.spanId),
 		[request.spanId, request.spanId],
 	);
-	assert.ok(handled.every((span) => span.parentSpanId === undefined));
+	assert.ok(handled.every((span) => span.parentSpanContext === undefined));
 	const outcomes = spans
 		.filter((span) => span.name === `process ${job.queue}`)
 		.map(({ attributes, status }) => `${attributes['jobq.outcome']} ${status.code}`);

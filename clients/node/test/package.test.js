@@ -9,7 +9,7 @@ const os = require('os');
 const path = require('path');
 const execFile = require('util').promisify(require('child_process').execFile);
 const esbuild = require('esbuild');
-const ts = require('typescript');
+const ts = require('typescript/sync');
 const jobq = require('..');
 const { JobRun } = require('../dist/worker/claimed-job');
 const { createJob } = require('../dist/worker/job-store');
@@ -30,6 +30,12 @@ async function install(t) {
 	const pg = path.dirname(require.resolve('pg/package.json'));
 	fs.symlinkSync(pg, path.join(dir, 'node_modules', 'pg'));
 	return dir;
+}
+
+function startCompiler(t) {
+	const compiler = new ts.API();
+	t.after(() => compiler.close());
+	return compiler;
 }
 
 test('the packed library works from the CLI and in an ES module bundle', async (t) => {
@@ -142,7 +148,11 @@ test('two copies of the library interoperate, even if one is minified', async (t
 test('a default import works after TypeScript has compiled it to CommonJS', async (t) => {
 	const file = path.join(await install(t), 'main.js');
 	const source = "import jobq from 'jobq-client'; export const { Worker } = jobq;";
-	fs.writeFileSync(file, ts.transpile(source, { module: ts.ModuleKind.CommonJS }));
+	const compilerOptions = { module: ts.ModuleKind.CommonJS };
+	fs.writeFileSync(
+		file,
+		startCompiler(t).transpileModule(source, { compilerOptions }).outputText,
+	);
 	assert.equal(typeof require(file).Worker, 'function');
 });
 
@@ -158,10 +168,9 @@ test('only the entry point and package.json can be imported', async (t) => {
 test('the type declarations compile without @types/pg or @types/node', async (t) => {
 	const file = path.join(await install(t), 'main.mts');
 	fs.writeFileSync(file, "export * from 'jobq-client';");
-	const options = { strict: true, module: ts.ModuleKind.Node18, types: [] };
-	const program = ts.createProgram([file], { ...options, skipDefaultLibCheck: true });
-	const errors = ts.getPreEmitDiagnostics(program);
-	assert.equal(ts.formatDiagnostics(errors, ts.createCompilerHost(options)), '');
+	const tsc = path.join(root, 'node_modules', '.bin', 'tsc');
+	const args = ['--strict', '--noEmit', '--module', 'nodenext', '--skipDefaultLibCheck', file];
+	await execFile(tsc, args, { cwd: path.dirname(file) });
 });
 
 test('a dashboard rejects invalid arguments when it is mounted', () => {
@@ -175,16 +184,16 @@ test('a dashboard rejects invalid arguments when it is mounted', () => {
 	}
 });
 
-test('public objects and option lists match their declarations', async () => {
+test('public objects and option lists match their declarations', async (t) => {
 	const file = path.join(root, 'dist', 'index.d.ts');
-	const program = ts.createProgram([file], { types: [], lib: ['lib.es5.d.ts'] });
-	const checker = program.getTypeChecker();
+	const program = startCompiler(t).createProgram([file], { types: [], lib: ['lib.es5.d.ts'] });
+	const checker = program.getProject().checker;
 	const module = checker.getSymbolAtLocation(program.getSourceFile(file));
 	const exported = checker.getExportsOfModule(module);
 	const names = (symbols) => symbols.map((symbol) => symbol.name).sort();
 	const declared = (name) => {
 		const symbol = checker.getAliasedSymbol(exported.find((one) => one.name === name));
-		return names(checker.getDeclaredTypeOfSymbol(symbol).getProperties());
+		return names(checker.getPropertiesOfType(checker.getDeclaredTypeOfSymbol(symbol)));
 	};
 	const members = (object) =>
 		[...Object.keys(object), ...Object.getOwnPropertyNames(Object.getPrototypeOf(object))]

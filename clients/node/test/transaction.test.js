@@ -78,6 +78,14 @@ for (const kind of ['pool', ...Object.keys(drivers)]) {
 	});
 }
 
+test('a Prisma 8 client is not mistaken for a pg pool', async (t) => {
+	const driver = await drivers['prisma 8'](url);
+	t.after(() => driver.close());
+	const worker = new Worker(url, { queues: { any: 1 } });
+	const job = defineJob('book', { queue: 'any' });
+	assert.throws(() => worker.handle(job, { tx: driver.db }, () => {}), /tx must be a pg pool/);
+});
+
 test('if a handler runs COMMIT and then BEGIN, its later writes are rolled back', async (t) => {
 	const { ends } = await start(t, 'pool', async (me, tx, write) => {
 		await write(1);
@@ -114,9 +122,16 @@ test('a job is marked dead if its handler rolls back the transaction', async (t)
 	assert.match(await ends('dead', 1, []), /must not commit or roll back/);
 });
 
-// Some drivers are skipped. Prisma 6 never returns a broken connection to its pool, and Drizzle and
-// Kysely don't listen for pg client errors, so the process would crash.
-for (const kind of ['pool', 'postgres.js', 'drizzle on postgres.js', 'knex', 'typeorm']) {
+// Drizzle and Kysely don't listen for pg client errors, so the process would crash.
+for (const kind of [
+	'pool',
+	'postgres.js',
+	'prisma 7',
+	'prisma 8',
+	'drizzle on postgres.js',
+	'knex',
+	'typeorm',
+]) {
 	test(`${kind}: a job is retried if its handler loses the connection`, async (t) => {
 		const { ends } = await start(t, kind, async (me, tx, write) => {
 			await write(me.attempt);

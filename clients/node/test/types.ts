@@ -8,6 +8,8 @@ import { createLogger } from 'winston';
 import { Kysely, Transaction } from 'kysely';
 import { DataSource, EntityManager } from 'typeorm';
 import { PrismaClient, Prisma } from '@prisma/client';
+import { defineContract, postgres15, postgresDriver } from '@prisma/orm-postgres/contract-builder';
+import prisma8 from '@prisma/orm-postgres/runtime';
 import { closeBatch, Connection, defineJob, enqueued, runAll, signal, Snooze, Worker } from '..';
 import { createQueue, inSubprocess, Job, JobInfo } from '..';
 
@@ -102,6 +104,21 @@ export function results(worker: Worker, pool: Pool) {
 	worker.handle(price, { tx: pool }, async (item) => item);
 	// @ts-expect-error each job needs a result
 	worker.handleMany(price, chunk, () => {});
+}
+
+export async function prisma8Connections() {
+	const contract = defineContract(
+		{ requiredCapabilities: [...postgres15, ...postgresDriver] },
+		() => ({ models: {} }),
+	);
+	const db = prisma8({ contract, url: 'postgres://' });
+	await send.enqueue(db, { to: 'ada' });
+	await db.transaction((tx) => send.enqueue(tx, { to: 'ada' }));
+	new Worker('postgres://', { queues: { mail: 1 } }).handle(
+		send,
+		{ tx: (run) => db.transaction(run) },
+		() => {},
+	);
 }
 
 export function handlers(

@@ -55,6 +55,17 @@ interface Driver {
 	session?: { client?: Driver };
 }
 
+// A client or transaction from Prisma 8, whose API has nothing in common with Prisma 7's.
+interface Prisma8 {
+	raw: {
+		sql(
+			fragments: string[],
+			...values: string[]
+		): { returnsRow(columns: object): { build(): object } };
+	};
+	query(plan: object): PromiseLike<{ value: string }[]>;
+}
+
 // The error properties in which drivers and ORMs store the SQLSTATE.
 interface DriverError {
 	code?: string;
@@ -87,6 +98,23 @@ function kyselyStatement(text: string, values: SqlValue[]): object {
 	return { sql: text, parameters: values, query, queryId: { queryId: 'jobq' } };
 }
 
+export const isPrisma8 = (db: unknown): db is Prisma8 =>
+	typeof (db as Partial<Prisma8> | undefined)?.raw?.sql === 'function';
+
+// Prisma 8 returns only the columns that a query declares, so we fetch each row as one JSON column.
+// It also rejects null parameters, which we write as literals.
+async function executeWithPrisma8(db: Prisma8, text: string, values: SqlValue[]) {
+	const sql = /^\s*(SELECT|WITH)\b/.test(text)
+		? `SELECT pg_catalog.to_json(jobq_row)::text AS value FROM (${text}) jobq_row`
+		: text;
+	const valueOf = (placeholder: string) => values[Number(placeholder.slice(1)) - 1];
+	const withNulls = sql.replace(/\$\d+/g, (found) => (valueOf(found) === null ? 'NULL' : found));
+	const parameters = withNulls.match(/\$\d+/g)?.map((found) => valueOf(found)!) ?? [];
+	const statement = db.raw.sql(withNulls.split(/\$\d+/), ...parameters);
+	const rows = await db.query(statement.returnsRow({ value: 'pg/text@1' }).build());
+	return rows.map(({ value }) => JSON.parse(value) as unknown);
+}
+
 // Identifies the driver by duck typing, so that we don't have to depend on any of them.
 function executeWithDriver(db: Driver | undefined, text: string, values: SqlValue[]): unknown {
 	if (db && typeof db.$queryRawUnsafe === 'function') return db.$queryRawUnsafe(text, ...values);
@@ -95,6 +123,7 @@ function executeWithDriver(db: Driver | undefined, text: string, values: SqlValu
 		// Bypass plugins such as ParseJSONResultsPlugin, which would transform the results.
 		return (db.withoutPlugins?.() ?? db).executeQuery!(kyselyStatement(text, values));
 	}
+	if (isPrisma8(db)) return executeWithPrisma8(db, text, values);
 	if (db && typeof db.raw === 'function')
 		return db.raw(...toPositionalPlaceholders(text, values));
 	if (db && typeof db.execute === 'function') return db.execute(drizzleStatement(text, values));

@@ -21,6 +21,7 @@ const CLOSED_MESSAGES = [
 	'after calling end on the pool', // pg.Pool
 	'is not queryable', // pg.Client
 	'CONNECTION_ENDED', // postgres.js
+	'Postgres client is closed', // Prisma 8
 	'Unable to acquire a connection', // Knex
 	'driver has already been destroyed', // Kysely
 	'Driver not Connected', // TypeORM

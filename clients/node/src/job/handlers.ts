@@ -1,6 +1,6 @@
 // The kinds of handlers, and how a handler is attached to a job definition.
 
-import { isConnection, type Begin, type Pool } from '../db/database';
+import { isConnection, isPrisma8, type Begin, type Pool } from '../db/database';
 import type { MaybeObject } from '../db/types';
 import { throwInvalid } from '../db/values';
 import type { DefineOptions } from './define-options';
@@ -56,7 +56,8 @@ export function checkDefinition(job: unknown, argument: string): asserts job is 
 export function checkTransactionSource(tx: unknown): void {
 	// Knex and postgres.js connections are functions too.
 	const isBegin = typeof tx === 'function' && !isConnection(tx);
-	if (isBegin || typeof (tx as MaybeObject)?.connect === 'function') return;
+	const isPool = typeof (tx as MaybeObject)?.connect === 'function' && !isPrisma8(tx);
+	if (isBegin || isPool) return;
 	throw new TypeError(
 		'tx must be a pg pool, or a function that runs its argument in a transaction, such as ' +
 			'(run) => db.transaction(run)',
