@@ -402,8 +402,9 @@ class ProcessPool {
  * does not reach the child. Transactional and bulk handlers are not supported.
  *
  * Children inherit the worker's Node.js options, except `--inspect` and `--watch`. Vitest and Jest
- * do not compile the file, so give TypeScript a loader, as with `NODE_OPTIONS='--import tsx'`. If
- * you bundle your application, make the file its own entry point, or see {@link serveHandler}.
+ * do not compile the file, so TypeScript that needs more than type stripping requires a loader, as
+ * with `NODE_OPTIONS='--import tsx'`. If you bundle your application, make the file its own entry
+ * point, or see {@link serveHandler}.
  *
  * @param file - The path or file URL of a module. It must call `serveHandler()` within 30 seconds,
  *   or the attempt fails.
