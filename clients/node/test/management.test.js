@@ -83,10 +83,7 @@ test('setQueues() interrupts an idle wait, and running jobs count toward new lim
 	const job = jobq.defineJob('held', { queue: await queue(t) });
 	const ids = await job.enqueueMany(db, [1, 2, 3]);
 	const worker = new jobq.Worker(url, { queues: { [await queue(t)]: 1 }, logger: quiet });
-	let finish;
-	const finished = new Promise((resolve) => {
-		finish = resolve;
-	});
+	const { promise: finished, resolve: finish } = Promise.withResolvers();
 	const running = worker.handle(job, () => finished).run();
 	t.after(() => worker.stop(0));
 	const waiting = `SELECT FROM pg_stat_activity

@@ -132,10 +132,7 @@ test("a grouped job's lock wait does not delay other jobs", async (t) => {
 
 test('an enqueue does not wait behind statements that hang', async (t) => {
 	let hung = 0;
-	let resolve;
-	const released = new Promise((done) => {
-		resolve = done;
-	});
+	const { promise: released, resolve } = Promise.withResolvers();
 	class Hanging extends Client {
 		query(...args) {
 			return hung++ < 2 ? released.then(() => super.query(...args)) : super.query(...args);

@@ -78,10 +78,7 @@ export class DashboardPool {
 	// Waits for a free slot, and then checks out a client. pg cannot cancel pool.connect(), so if
 	// we time out, the slot stays in use until that call settles.
 	async #connect(): Promise<PoolClient> {
-		let start!: () => void;
-		const slot = new Promise<void>((resolve) => {
-			start = resolve;
-		});
+		const { promise: slot, resolve: start } = Promise.withResolvers<void>();
 		const connecting = slot.then(() => this.#pool.connect());
 		if (this.#slotsInUse < MAX_CONNECTIONS) {
 			this.#slotsInUse++;

@@ -17,7 +17,7 @@ const looksLikeTimestamp = (ms: number) => ms > 50 * YEAR_MS && Math.abs(ms - Da
 
 // instanceof is not enough: under some test runners, Node.js's own errors come from another realm.
 export const isError = (value: unknown): value is Error =>
-	value instanceof Error || types.isNativeError(value);
+	value instanceof Error || Error.isError(value);
 
 export function throwInvalid(value: unknown, option: string, expected: string): never {
 	if (types.isPromise(value)) {

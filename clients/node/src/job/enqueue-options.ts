@@ -210,8 +210,7 @@ export function encodeJobOptions({
 	headers?: unknown;
 }): Record<string, unknown> {
 	// Replace lone surrogates, as drivers do for text parameters. The server rejects them in JSON.
-	const toEntry = ([name, , value]: SqlArgument) =>
-		[name, Buffer.from(value).toString()] as const;
+	const toEntry = ([name, , value]: SqlArgument) => [name, value.toWellFormed()] as const;
 	const entries = toSqlArguments(options, ENQUEUE_OPTIONS).map(toEntry);
 	if (headers == null) return Object.fromEntries(entries);
 	serializeValue(headers, 'headers'); // called only for validation

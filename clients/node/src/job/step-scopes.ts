@@ -4,8 +4,7 @@
 import { AsyncLocalStorage } from 'async_hooks';
 
 // Whose code is running: a step's, or with a null step, that of middleware or an abort listener.
-// The handler's own code has no scope, because AsyncLocalStorage slows down every promise on older
-// versions of Node.js, and most workers never need it.
+// The handler's own code has no scope, so that jobs without steps or middleware don't pay for one.
 export interface Scope {
 	owner: StepScopes;
 	step: string | null;

@@ -46,6 +46,6 @@ export async function serveHealth(
 	});
 	return () => {
 		server.close();
-		server.closeAllConnections?.();
+		server.closeAllConnections();
 	};
 }

@@ -277,13 +277,11 @@ export async function runInTransaction(
 	for (let attempt = 1; ; attempt++) {
 		let status: HandlerStatus | undefined;
 		let transaction: JobTransaction | undefined;
-		let rejectEarly: (error: unknown) => void;
-		const rolledBack = new Promise<never>((_, reject) => {
-			rejectEarly = (error) => {
-				transaction = undefined;
-				reject(error);
-			};
-		});
+		const { promise: rolledBack, reject } = Promise.withResolvers<never>();
+		const rejectEarly = (error: unknown) => {
+			transaction = undefined;
+			reject(error);
+		};
 		const work = async (db: Connection) => {
 			if (!isPool) await queryRows(db, SET_TX_MARKER_SQL, []);
 			transaction = new JobTransaction(db, results, log, rejectEarly);
