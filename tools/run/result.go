@@ -5,7 +5,9 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 	"unicode/utf8"
@@ -51,55 +53,28 @@ func storableBytes(output []byte) (size int) {
 	return size
 }
 
-var (
-	// escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its group matches NUL
-	// or a lone surrogate.
-	escapePattern = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)|\\.`)
-
-	hugeExponentPattern = regexp.MustCompile(`[eE][+-]?0*[1-9]\d{3}`)
-)
+var hugeExponentPattern = regexp.MustCompile(`[eE][+-]?0*[1-9]\d{3}`)
 
 // survivesJSONB reports whether PostgreSQL would store valid JSON without changing its meaning.
 func survivesJSONB(text []byte) bool {
-	for _, match := range escapePattern.FindAllSubmatch(text, -1) {
-		if match[1] != nil {
-			return false
+	decoder := jsontext.NewDecoder(bytes.NewReader(text)) // rejects duplicate keys and lone surrogates
+	for {
+		token, err := decoder.ReadToken()
+		if err != nil {
+			return err == io.EOF
 		}
-	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.UseNumber()
-	first, _ := decoder.Token()
-	// A number on its own may only look like one, as a commit hash can, so it must keep its spelling.
-	if number, isNumber := first.(json.Number); isNumber {
-		isNegativeZero := number[0] == '-' && strings.Trim(string(number), "-0.") == ""
-		return !isNegativeZero && !strings.ContainsAny(string(number), "eE")
-	}
-	return valueSurvives(decoder, first)
-}
-
-// valueSurvives reads the rest of the value that starts with this token. It returns false if it
-// finds a duplicate key, or a number that may be out of range.
-func valueSurvives(decoder *json.Decoder, token json.Token) bool {
-	if number, isNumber := token.(json.Number); isNumber {
-		return !hugeExponentPattern.MatchString(string(number))
-	}
-	delimiter, isContainer := token.(json.Delim)
-	if !isContainer {
-		return true
-	}
-	keys := map[json.Token]bool{}
-	for decoder.More() {
-		if delimiter == '{' {
-			key, _ := decoder.Token()
-			if keys[key] {
+		switch value := token.String(); {
+		case token.Kind() != jsontext.KindNumber:
+			if strings.Contains(value, "\x00") {
 				return false
 			}
-			keys[key] = true
-		}
-		if element, _ := decoder.Token(); !valueSurvives(decoder, element) {
+		case decoder.StackDepth() == 0:
+			// A number on its own may only look like one, as a commit hash can, so it must keep its
+			// spelling.
+			isNegativeZero := value[0] == '-' && strings.Trim(value, "-0.") == ""
+			return !isNegativeZero && !strings.ContainsAny(value, "eE")
+		case hugeExponentPattern.MatchString(value): // it may be out of range
 			return false
 		}
 	}
-	_, err := decoder.Token() // the closing delimiter
-	return err == nil
 }
