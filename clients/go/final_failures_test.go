@@ -241,7 +241,7 @@ func TestRetryLoopSurvivesAParallelBranchGoingOn(t *testing.T) {
 			<-again
 			tries <- stepWith(ctx, job, "pay", nil)
 		}()
-		<-tries
+		equal(t, "the first try", <-tries, "busy")
 		check(stepWith(ctx, job, "mail", nil))
 		close(again)
 		equal(t, "the second try", <-tries, "busy")

@@ -135,7 +135,7 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 		}
 	case <-w.state.stopRequested:
 		close(w.state.closed)
-		go func() { <-connected; w.claimer.conn.Close() }()
+		go func() { <-connected; w.claimer.conn.Close() }() //nolint:errcheck // already stopped
 		return nil
 	}
 	logStartup(w.config.log, w.config.name, w.slots.concurrency())
