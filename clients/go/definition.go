@@ -1,5 +1,7 @@
 package jobq
 
+import "maps"
+
 // Definition describes a kind of job: its name, queue, payload type and default options. Create one
 // with [Define].
 //
@@ -46,9 +48,7 @@ func (d Definition[T]) WithCost(cost func(T) int) Definition[T] {
 
 func (d Definition[T]) withKey(name string, key func(T) string) Definition[T] {
 	keys := map[string]func(T) string{}
-	for other, function := range d.keyFuncs {
-		keys[other] = function
-	}
+	maps.Copy(keys, d.keyFuncs)
 	keys[name], d.keyFuncs = key, keys
 	return d
 }

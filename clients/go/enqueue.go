@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"strconv"
 
 	"jobq/internal/errtext"
@@ -115,9 +116,7 @@ func (d Definition[T]) sendJobs(
 	exposedJobs := make([]*NewJob, len(jobs))
 	for i := range jobs {
 		exposedJobs[i], jobs[i].Headers = &jobs[i], map[string]any{}
-		for name, value := range a.headers {
-			jobs[i].Headers[name] = value
-		}
+		maps.Copy(jobs[i].Headers, a.headers)
 	}
 	return d.runEnqueueMiddleware(ctx, exposedJobs, send)
 }

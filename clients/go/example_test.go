@@ -102,7 +102,7 @@ func ExampleRunMany() {
 	}
 	// Output:
 	// "[3 4] declined", <nil>
-	// , child 1 (price) is dead: no such item
+	// null, child 1 (price) is dead: no such item
 }
 
 // A unique key deduplicates jobs while the first one is waiting or running.
@@ -304,8 +304,7 @@ func ExampleStepFailed() {
 		_, err = jobq.Step(ctx, job, "pay", func(context.Context) (any, error) {
 			return nil, jobq.Discard("card declined")
 		})
-		var failed *jobq.StepFailed
-		if errors.As(err, &failed) {
+		if failed, ok := errors.AsType[*jobq.StepFailed](err); ok {
 			if _, err := jobq.Step(ctx, job, "cancel", func(context.Context) (any, error) {
 				return fmt.Printf("cancelling room %d because %q failed\n", room, failed.Step)
 			}); err != nil {

@@ -97,8 +97,7 @@ func (l *lifecycle) stepThatReturned(err error) string {
 			return call.step.name
 		}
 	}
-	var failed *StepFailed
-	if errors.As(err, &failed) && !failed.isSaved.Load() {
+	if failed, ok := errors.AsType[*StepFailed](err); ok && !failed.isSaved.Load() {
 		return failed.qualifiedName
 	}
 	return ""

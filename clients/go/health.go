@@ -65,8 +65,7 @@ func (w *Worker) Health() Health {
 		Lost: w.leases.lostLeases, Unknown: []string{},
 	}
 	if !w.claimer.lastClaimAt.IsZero() {
-		seconds := float64(time.Since(w.claimer.lastClaimAt).Milliseconds()) / 1000
-		h.LastClaimSeconds = &seconds
+		h.LastClaimSeconds = new(float64(time.Since(w.claimer.lastClaimAt).Milliseconds()) / 1000)
 	}
 	h.Healthy = usable && len(w.slots.queues) == 0
 	for _, q := range w.slots.removed {

@@ -59,8 +59,7 @@ func (j *Job) encodeResult(log Logger, value any) (text []byte, err error) {
 		return text, nil
 	}
 	cause := dropCause{reason: err.Error() + ". To store no result, return nil"}
-	var custom *json.MarshalerError
-	if errors.As(err, &custom) {
+	if custom, ok := errors.AsType[*json.MarshalerError](err); ok {
 		cause.reason = fmt.Sprintf("a %s in it could not be marshaled", custom.Type)
 		cause.detail = ": " + custom.Unwrap().Error()
 	}

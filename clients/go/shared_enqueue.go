@@ -14,6 +14,7 @@ import (
 	"math"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -373,8 +374,7 @@ func (l *lane) finishStatement(calls []*enqueueCall, ids []*string, err error) i
 	mustSplit := err != nil && len(calls) > 1 && rolledBack.MatchString(errtext.SQLState(err))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i := len(calls) - 1; i >= 0; i-- {
-		call := calls[i]
+	for i, call := range slices.Backward(calls) {
 		call.statement = nil
 		if !mustSplit {
 			if call.err = err; err == nil {

@@ -43,7 +43,7 @@ func TestSlowSubscriberReceivesLostEvent(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Each transaction fits in the event buffer, but together they overflow it.
-	for i := 0; i < 3; i++ {
+	for range 3 {
 		value(t, `SELECT count(jobq.enqueue($1))
 			FROM generate_series(1, current_setting('jobq.event_buffer')::int * 2 / 5)`, name)
 	}

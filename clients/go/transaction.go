@@ -127,8 +127,7 @@ func (j *jobRun) tryToComplete(ctx context.Context, db DB, result []byte) (*drop
 		Scan(&fits, new(*string))
 	switch {
 	case err == nil && fits != "true":
-		cause := tooLarge(result)
-		return &cause, nil
+		return new(tooLarge(result)), nil
 	case hasSavepoint && isPermanent(err):
 		cause := rejectedByServer(err)
 		if errors.Is(db.QueryRow(ctx, "ROLLBACK TO jobq_result").Scan(), sql.ErrNoRows) {

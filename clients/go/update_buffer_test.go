@@ -41,7 +41,7 @@ func TestJobLogBufferIsBounded(t *testing.T) {
 			len(w.results.pending), len(lines), maxBufferedLines)
 	}
 	w.mu.Unlock()
-	for n := 0; n < 10; n++ {
+	for range 10 {
 		_ = job.Log(strings.Repeat("x", maxBufferedBytes/4-len(`""`)))
 	}
 	w.mu.Lock()

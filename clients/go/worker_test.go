@@ -153,8 +153,8 @@ func TestFIFOGroupsPreserveOrder(t *testing.T) {
 		return nil, nil
 	})
 	numbers, keys := []int{}, []string{}
-	for n := 0; n < 300; n++ {
-		for g := 0; g < 10; g++ {
+	for n := range 300 {
+		for g := range 10 {
 			numbers, keys = append(numbers, n), append(keys, fmt.Sprint("g", g))
 		}
 	}
@@ -379,7 +379,7 @@ func TestProgressOnLockedJobDoesNotBlockOtherJobs(t *testing.T) {
 	for _, how := range []string{"step", "statement"} {
 		job, _ := locks.Enqueue(ctx, pool, how)
 		untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' AND query ~ 'jobq._?step'")
-		for i := 0; i < 5; i++ {
+		for i := range 5 {
 			_, _ = quick.Enqueue(ctx, pool, i)
 			quicks++
 			untilValue(t, fmt.Sprint(quicks), "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed' AND name = 'quick'", name)
@@ -394,7 +394,7 @@ func TestProgressOnLockedJobDoesNotBlockOtherJobs(t *testing.T) {
 func TestWorkerUsesTwoConnectionsForManyQueues(t *testing.T) {
 	queue(t, "")
 	queues := jobq.Queues{}
-	for i := 0; i < 70; i++ {
+	for i := range 70 {
 		name := fmt.Sprintf("many-%d", i)
 		queues[name] = 10
 		run(t, "SELECT jobq.create_queue('"+name+"')")
@@ -419,7 +419,7 @@ func TestWorkerSurvivesDisconnectsAndMissingQueue(t *testing.T) {
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 	start(t, w)
 	jobs := 0
-	for i := 0; i < 20; i++ {
+	for range 20 {
 		_, _ = kind.EnqueueMany(ctx, pool, make([]int, 100))
 		jobs += 100
 		run(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq broken'")
@@ -689,7 +689,7 @@ func TestBatchesShareAGenericPlan(t *testing.T) {
 
 func TestDirectConnectionPreparesFrequentStatements(t *testing.T) {
 	w := worker(t, jobq.Queues{"any": 1})
-	for session := 0; session < 2; session++ {
+	for range 2 {
 		runs, err := jobq.PreparedRuns(w, "SELECT")
 		equal(t, "PreparedRuns() error", err, nil)
 		equal(t, "prepared statement executions", runs, int64(2))

@@ -144,7 +144,7 @@ func TestStderrGoesToJobLog(t *testing.T) {
 // output. f.drain() checks that the worker's memory usage stays bounded.
 func TestLogBacklogThrottlesClaims(t *testing.T) {
 	f := setUp(t, "")
-	for i := 0; i < 30; i++ {
+	for range 30 {
 		f.enqueueScript(`head -c 1000000 /dev/zero | tr '\0' '<' >&2`, "")
 	}
 	f.drain(shell...)

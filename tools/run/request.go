@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -202,9 +203,7 @@ func (e *httpTarget) requestHeaders(job *jobq.Job, metadata []metadataField) htt
 		"Content-Type": {"application/json"},
 		"User-Agent":   {"jobq-run/" + jobq.LibraryVersion()},
 	}
-	for name, values := range e.headers {
-		h[name] = values
-	}
+	maps.Copy(h, e.headers)
 	id, eventType := job.IdempotencyKey(), job.Name
 	if eventType == "" {
 		eventType = "jobq.job"

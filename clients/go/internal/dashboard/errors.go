@@ -67,8 +67,7 @@ func newResponse(status int, header, value string, body []byte) dashboardRespons
 
 // toHTTPError converts a transaction's error into an error that can be shown to the user.
 func (m *Mount) toHTTPError(c *dashboardCall, err error) *httpError {
-	var httpErr *httpError
-	if errors.As(err, &httpErr) {
+	if httpErr, ok := errors.AsType[*httpError](err); ok {
 		return httpErr
 	}
 	var serverErr interface{ SQLState() string } // implemented by pgx and lib/pq errors

@@ -26,7 +26,7 @@ func arrayHeader(oid uint32, n, size int) []byte {
 // BigintArray encodes n elements as a binary bigint[].
 func BigintArray(n int, element func(i int) int64) Param {
 	b := arrayHeader(20, n, 8)
-	for i := 0; i < n; i++ {
+	for i := range n {
 		b = binary.BigEndian.AppendUint64(append(b, 0, 0, 0, 8), uint64(element(i)))
 	}
 	return Param{b, 1}
@@ -35,7 +35,7 @@ func BigintArray(n int, element func(i int) int64) Param {
 // TextArray encodes n elements as a binary text[]. A nil element becomes NULL.
 func TextArray(n int, element func(i int) []byte) Param {
 	b := arrayHeader(25, n, 16)
-	for i := 0; i < n; i++ {
+	for i := range n {
 		v := element(i)
 		if v == nil {
 			b = append(b, 255, 255, 255, 255)

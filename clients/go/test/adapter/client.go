@@ -198,8 +198,7 @@ func useClient(db jobq.DB, c command) (any, error) {
 }
 
 func dropReason(err error) any {
-	var dropped *jobq.ResultDroppedError
-	if errors.As(err, &dropped) {
+	if dropped, ok := errors.AsType[*jobq.ResultDroppedError](err); ok {
 		return dropped.Reason
 	}
 	return nil

@@ -712,8 +712,7 @@ func main() {
 				return
 			}
 			failure := object{"message": err.Error()}
-			var e *pgconn.PgError
-			if errors.As(err, &e) {
+			if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 				failure["sqlstate"] = e.Code
 			}
 			tell(object{"id": c.ID, "error": failure})

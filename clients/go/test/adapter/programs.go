@@ -191,8 +191,7 @@ func (p program) effect(ctx context.Context, value raw, label string, o effectOp
 
 func (p program) rescue(ctx context.Context, value, body, fallback raw) (raw, error) {
 	result, err := p.sequence(ctx, value, body)
-	var failed *jobq.StepFailed
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*jobq.StepFailed](err); ok {
 		value = convert[raw]([]any{failed.Step, failed.Message, failed.Interrupted})
 		return p.sequence(ctx, value, fallback)
 	}
