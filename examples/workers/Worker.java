@@ -1,8 +1,4 @@
-import java.sql.Connection;
-import java.sql.DriverManager;
-import java.sql.PreparedStatement;
-import java.sql.ResultSet;
-import java.sql.SQLException;
+import module java.sql;
 
 /**
  * Processes jobs from a queue until SIGTERM. Usage: java Worker QUEUE. Connection settings come
