@@ -109,8 +109,9 @@ sub change_sql
 		slurp_file('test/t/update/next.sql')
 	  . slurp_file("$tree/src/sql/end.sql")
 	  . "GRANT EXECUTE ON FUNCTION jobq.is_old TO PUBLIC;\n";
-	$text{$_} = "#define tuplestore_putvalues put_with_added\n" . slurp_file("$tree/$_")
-	  for qw(src/api/delivery.c src/api/once.c);
+	my $redirect = "typeof(tuplestore_putvalues) put_with_added;\n"
+	  . "#define tuplestore_putvalues put_with_added\n";
+	$text{$_} = $redirect . slurp_file("$tree/$_") for qw(src/api/delivery.c src/api/once.c);
 	$text{'src/next.c'} = qq{#define MOCK_VERSION "$new"\n} . slurp_file('test/t/update/next.c');
 	$text{"src/sql/updates/jobq--$old--$new.sql"} = slurp_file('test/t/update/update.sql');
 	write_file("$tree/$_", $text{$_}) for keys %text;
