@@ -7,8 +7,8 @@
 # packages, without starting a database server. If PG_CONFIG is set, root is not required: we check
 # for a compiler and install the Python modules in the user's cache, and tests that need anything
 # else are skipped. PG_CONFIG is required on systems where apt cannot provide the packages, such as
-# Ubuntu 22.04. Debian's Python, Node.js and Go are too old for the libraries, so the user has to
-# provide those for the sets that need them.
+# Ubuntu 22.04. Debian's Python, Node.js, Go and Java are too old for the libraries and examples,
+# so the user has to provide those for the sets that need them.
 set -u
 here=$(dirname "$0")
 # shellcheck source=scripts/lib/platform.sh
@@ -217,7 +217,7 @@ need_tests()
 }
 
 # Set "missing" to the packages that the requested sets need but that are not installed. Also set
-# needs_python and needs_node if they need those runtimes.
+# needs_python, needs_node and needs_java if they need those runtimes.
 list_missing()
 {
 	local set gem
@@ -270,7 +270,7 @@ list_missing()
 				need php-laravel-framework test -e /usr/share/php/Illuminate/autoload.php
 				;;
 			spring)
-				need default-jdk-headless command -v javac
+				needs_java=1
 				need maven command -v mvn
 				need curl command -v curl
 				;;
@@ -278,7 +278,7 @@ list_missing()
 				needs_python=1
 				needs_node=1
 				need_go
-				need default-jdk-headless command -v javac
+				needs_java=1
 				need maven command -v mvn
 				need php-cli command -v php
 				need php-pgsql php --re pdo_pgsql
@@ -293,7 +293,7 @@ list_missing()
 				! offered tcc || need tcc command -v tcc
 				;;
 			drivers)
-				need default-jdk-headless command -v javac
+				needs_java=1
 				need maven command -v mvn
 				need libpq-dev test -e /usr/include/postgresql/libpq-fe.h
 				;&
@@ -502,3 +502,4 @@ To use an existing PostgreSQL installation, set PG_CONFIG to its pg_config." "${
 fi
 [ -z "${needs_python:-}" ] || require_python
 [ -z "${needs_node:-}" ] || require_node
+[ -z "${needs_java:-}" ] || jobq_is_at_least 25 javac || die 'this command requires JDK 25 or later in PATH.'

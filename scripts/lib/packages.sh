@@ -63,7 +63,7 @@ fill_jar()
 	local artifact sum group name version repository=${1%/*}/m2
 	read -r artifact sum <"$2"
 	mvn -B -q -C -Dmaven.repo.local="$repository" -Dartifact="$artifact" -Dtransitive=false \
-		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:get || return 1
+		org.apache.maven.plugins:maven-dependency-plugin:3.11.0:get || return 1
 	IFS=: read -r group name version <<<"$artifact"
 	cp "$repository/${group//.//}/$name/$version/$name-$version.jar" "$1" && rm -r "$repository" &&
 		sha256sum --check <<<"$sum  $1"

@@ -7,7 +7,7 @@ JOBQ_NODE=$(sed -n 's/.*"node": ">=\(.*\)"/\1/p' "$jobq_clients/node/package.jso
 # jobq_is_at_least VERSION PROGRAM: return true if the program exists and has that version or later.
 jobq_is_at_least()
 {
-	printf '%s\n' "$1" "$("$2" --version 2>/dev/null | grep -oE '[0-9]+\.[0-9.]+')" | sort -C -V
+	printf '%s\n' "$1" "$("$2" --version 2>/dev/null | grep -oE -m 1 '[0-9][0-9.]*')" | sort -C -V
 }
 
 jobq_has_python()
