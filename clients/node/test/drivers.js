@@ -58,8 +58,12 @@ async function prisma8(url) {
 	const builder = require('@prisma/orm-postgres/contract-builder');
 	const requiredCapabilities = [...builder.postgres15, ...builder.postgresDriver];
 	const contract = builder.defineContract({ requiredCapabilities }, () => ({ models: {} }));
-	const db = postgres({ contract, url, verifyContractSignature: false });
-	return { begin: (work) => db.transaction(work), db, close: () => db.close() };
+	// Prisma's own pool would send startup options, which PgBouncer rejects.
+	const { Pool } = require('pg');
+	const pool = new Pool({ connectionString: url, max: 2 }).on('error', () => {});
+	const db = postgres({ contract, pg: pool, verifyContractSignature: false });
+	const close = () => db.close().then(() => pool.end());
+	return { begin: (work) => db.transaction(work), db, close };
 }
 
 async function drizzle(url) {
