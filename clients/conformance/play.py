@@ -305,8 +305,13 @@ class Play:
     def do_logs(self, rest):
         """logs A TEXT: waits until TEXT appears in A's standard error"""
         name, text = rest.split(" ", 1)
+        self.do_logged(f"{name} 1 {text}")
+
+    def do_logged(self, rest):
+        """logged A NUMBER TEXT: like `logs`, but waits for at least NUMBER occurrences"""
+        name, number, text = rest.split(" ", 2)
         end = time.monotonic() + self.limit
-        while text not in self.adapters[name].stderr():
+        while self.adapters[name].stderr().count(text) < int(number):
             if time.monotonic() > end:
                 raise Failure("%s did not log the expected text" % name)
             time.sleep(0.02)
