@@ -147,12 +147,12 @@ def test_a_child_type_can_be_declared_in_three_places(db, queue, jobs):
 
 
 def test_a_type_alias_stands_for_its_value(db, queue):
-    type Outcome = Quote | Exception
+    type Outcomes[Error, Value] = list[Value | Error]
     type Quotes = list[Quote]
     seen = []
 
     @jobq.job_many(queue=queue, size=2, wait=0)
-    def double(quotes: Quotes) -> list[Outcome]:
+    def double(quotes: Quotes) -> Outcomes[Exception, Quote]:
         return [Quote(2 * each.price) for each in quotes]
 
     @jobq.job(queue=queue)

@@ -58,7 +58,14 @@ def resolve(annotation: Any, namespace: dict[str, Any] | None) -> Any:
 
 def _unalias(hint: Any) -> Any:
     """Returns the type that a `type` statement names, which may be a list or a union."""
-    return _unalias(hint.__value__) if isinstance(hint, typing.TypeAliasType) else hint
+    if isinstance(hint, typing.TypeAliasType):
+        return _unalias(hint.__value__)
+    alias = typing.get_origin(hint)  # as in Page[Order]
+    if isinstance(alias, typing.TypeAliasType) and hasattr(alias.__value__, "__parameters__"):
+        arguments = dict(zip(alias.__type_params__, typing.get_args(hint), strict=False))
+        if parameters := alias.__value__.__parameters__:
+            return _unalias(alias.__value__[tuple(arguments.get(p, Any) for p in parameters)])
+    return hint
 
 
 def is_json_type(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
