@@ -246,7 +246,8 @@ node_in_one_group()
 
 section_slow_node()
 {
-	command -v node >/dev/null || { note 'skipping slow_node, which requires Node.js'; return; }
+	. scripts/lib/runtimes.sh
+	jobq_has_node || { note "skipping slow_node, which requires Node.js $JOBQ_NODE"; return; }
 	bash clients/conformance/install.sh node "$WORK/node" >&2
 	flush_us=12000 jobs=$((SECS * 1000 + 2000)) clients=1 plain=$(worker_script '10, group_batch => 10' 10) \
 		pairs 'Node.js in one ordered group / SQL, group_batch 10' '>=0.9' node_in_one_group slow_baseline

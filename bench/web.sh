@@ -15,7 +15,7 @@ bash "$here/../scripts/install-deps.sh" dashboard
 jobq_start fsync=off shared_buffers=2GB max_wal_size=8GB
 printf 'local all postgres trust\nlocal all all scram-sha-256\n' >"$JOBQ_DATA/pg_hba.conf"
 as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null
-cp -r "$JOBQ_SRC/tools/web" "$here/web_times.py" "$here/sql/web.sql" "$JOBQ_TMP/"
+cp -R "$JOBQ_SRC/tools/web" "$here/web_times.py" "$here/sql/web.sql" "$JOBQ_TMP/"
 make -s -C "$JOBQ_TMP/web" PG_CONFIG="$(jobq_pg_config)" jobq-web
 as_pg env PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$JOBQ_TMP/web/test" JOBQ_DATA="$JOBQ_DATA" \
 	"$PYTHON" "$JOBQ_TMP/web_times.py" "${JOBS:-1000000}"

@@ -71,7 +71,7 @@ has_recent_apt()
 cannot_install()
 {
 	jobq_unsupported "cannot install the dependencies on $(os_release PRETTY_NAME): $1." \
-		"Install PostgreSQL 15 or later with its headers, Python $JOBQ_PYTHON or later, gcc and make." \
+		'Install PostgreSQL 15 or later with its headers, Python 3.11 or later, gcc and make.' \
 		"Then set PG_CONFIG to that server's pg_config, and run the command again without root."
 }
 
@@ -86,18 +86,11 @@ require_offered()
 	[ ${#unknown[@]} = 0 ] || cannot_install "apt cannot find ${unknown[*]}"
 }
 
+# The demo and the extension's tests also work with Debian 12's Python.
 require_python()
 {
-	jobq_has_python || jobq_unsupported \
-		"this command requires python3 in PATH to be Python $JOBQ_PYTHON or later." \
-		'The Python that ships with Debian 12 and 13 is too old. See https://www.python.org/downloads/.'
-	python3 -c 'import ensurepip' 2>/dev/null || lacks "Python's venv module is missing" python3-venv
-}
-
-require_node()
-{
-	jobq_has_node || die "this command requires node in PATH to be Node.js $JOBQ_NODE or later.
-The Node.js that ships with Debian 12 and 13 is too old. See https://nodejs.org/en/download."
+	jobq_is_at_least 3.11 python3 ||
+		jobq_unsupported 'this command requires python3 in PATH to be Python 3.11 or later.'
 }
 
 require_pg_config()
@@ -346,7 +339,6 @@ list_missing()
 			serve)
 				need_server
 				need_web_headers
-				needs_python=1
 				;;
 			mounts)
 				need_tests
@@ -410,7 +402,7 @@ install_in_cache()
 	[ "${sets[*]}" != dev ] || return 0
 	command -v "$PYTHON" >/dev/null || lacks "$PYTHON is not installed" "${PYTHON##*/}"
 	if [ "${sets[*]}" = quickstart ]; then
-		require_python
+		jobq_require_python
 		return 0
 	fi
 	if [ "${sets[*]}" = serve ] && [ -n "$v" ]; then
@@ -419,9 +411,9 @@ install_in_cache()
 		[ ${#missing[@]} = 0 ] || lacks "the dashboard demo requires ${missing[*]}" "${missing[@]}"
 	fi
 	[[ ${sets[*]} == @(demo|serve) ]] || modules=psycopg,psycopg2,croniter,hypothesis
-	[ "${sets[*]}" != serve ] || require_python
 	jobq_is_at_least 3.11 "$PYTHON" && "$PYTHON" -c "import $modules" 2>/dev/null && return 0
 	require_python
+	python3 -c 'import ensurepip' 2>/dev/null || lacks "Python's venv module is missing" python3-venv
 	echo "installing $modules into $JOBQ_CACHE/python" >&2
 	if ! { python3 -m venv "$JOBQ_CACHE/python" &&
 		with_progress 'pip install' true \
@@ -493,13 +485,13 @@ elif [ -n "${PG_CONFIG:-}" ]; then
 elif ! has_recent_apt; then
 	list_missing
 	[ ${#missing[@]} = 0 ] || cannot_install 'this requires Debian 12+ or Ubuntu 24.04+'
-	[ "${sets[*]}" = dev ] || jobq_is_at_least 3.11 python3 || require_python
+	[ "${sets[*]}" = dev ] || require_python
 else
 	list_missing
 	require_offered
 	[ ${#missing[@]} = 0 ] || lacks "these Debian packages are missing: ${missing[*]}
 To use an existing PostgreSQL installation, set PG_CONFIG to its pg_config." "${missing[@]}"
 fi
-[ -z "${needs_python:-}" ] || require_python
-[ -z "${needs_node:-}" ] || require_node
+[ -z "${needs_python:-}" ] || jobq_require_python
+[ -z "${needs_node:-}" ] || jobq_require_node
 [ -z "${needs_java:-}" ] || jobq_is_at_least 25 javac || die 'this command requires JDK 25 or later in PATH.'

@@ -181,6 +181,9 @@ finish()
 
 if [[ ${1:-} == pg1[5789] ]]; then
 	set -- "${1#pg}" "${*:2}"
+	# The update test runs the Python library, so it needs the host's Python.
+	[[ $2 != *@(tap-long|071_extension_update)* ]] ||
+		exec bash test/packaging/chroot.sh -w -t -p "$1" "PATH=/opt/bin:\$PATH bash test/check.sh $2"
 	exec bash test/packaging/chroot.sh -w -p "$1" "bash test/check.sh $2"
 fi
 

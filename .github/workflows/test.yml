@@ -33,9 +33,12 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           fetch-depth: 0 # the update test starts from the latest tag
-      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+      # setup-python has no builds for Debian.
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
-          python-version: '3.15'
+          environment-name: python
+          create-args: python=3.15
+      - run: echo "$MAMBA_ROOT_PREFIX/envs/python/bin" >>"$GITHUB_PATH"
       - run: bash test/check.sh quick tap-long sql-long
       # ARM has weaker memory ordering than x86-64, and ordering bugs show up only under load.
       - if: runner.arch == 'ARM64'
@@ -61,9 +64,11 @@ jobs:
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           node-version: '26'
-      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
-          python-version: '3.15'
+          environment-name: python
+          create-args: python=3.15
+      - run: echo "$MAMBA_ROOT_PREFIX/envs/python/bin" >>"$GITHUB_PATH"
       - uses: actions/setup-java@d1374f8ac74474200d16ef8ecee22c7ae7a51880 # v6.3.0
         with:
           distribution: temurin
@@ -83,9 +88,11 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           fetch-depth: 0 # the update test starts from the latest tag
-      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
-          python-version: '3.15'
+          environment-name: python
+          create-args: python=3.15
+      - run: echo "$MAMBA_ROOT_PREFIX/envs/python/bin" >>"$GITHUB_PATH"
       - run: git config --global --add safe.directory "$PWD"
       - run: bash test/cassert.sh
 
@@ -107,9 +114,11 @@ jobs:
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           node-version: '26'
-      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
-          python-version: '3.15'
+          environment-name: python
+          create-args: python=3.15
+      - run: echo "$MAMBA_ROOT_PREFIX/envs/python/bin" >>"$GITHUB_PATH"
       # A skipped suite passes no tests, so this fails if the image lacks Citus.
       - run: bash test/check.sh citus
 

@@ -8,19 +8,20 @@ CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 . ./paths.sh
 mkdir -p "$PEERS_DIR"
 : >"$PEERS_DIR/missing"
+runtimes=$(python3 --version; node --version; go version)
 
-# part NAME PEERS FUNCTION: run an install function unless it has already succeeded. If it fails,
-# record the error for each affected peer.
+# part NAME PEERS FUNCTION: run an install function unless it has already succeeded with these
+# runtimes. If it fails, record the error for each affected peer.
 part()
 {
 	local name=$1 peers=$2 log=$PEERS_DIR/$1.log peer
-	[ ! -e "$PEERS_DIR/$name.done" ] || return 0
+	[ "$(cat "$PEERS_DIR/$name.done" 2>/dev/null)" != "$runtimes" ] || return 0
 	echo "# installing: $peers" >&2
 	# Check the status separately, because "set -e" is ignored inside an if condition.
 	(set -e; "$3") >"$log" 2>&1 </dev/null
 	# shellcheck disable=SC2181
 	if [ $? = 0 ]; then
-		touch "$PEERS_DIR/$name.done"
+		echo "$runtimes" >"$PEERS_DIR/$name.done"
 	else
 		for peer in $peers; do
 			echo "$peer: $(grep -v '^[[:space:]]*$' "$log" | tail -1)" | tee -a "$PEERS_DIR/missing" >&2

@@ -31,11 +31,12 @@ install_node()
 # build_node DIRECTORY: compiles the library in a subdirectory of the cache.
 build_node()
 {
-	cp -r src package.json tsconfig.json "$1/" && npm run --prefix "$1" build
+	cp -R src package.json tsconfig.json "$1/" && npm run --prefix "$1" build
 }
 
 case $library in
 	node)
+		jobq_require_node
 		install_once "$cache" "$(node --version && cat package*.json test/schema.prisma)" \
 			install_node
 		tar -c --exclude=node_modules --exclude=./dist . | tar -x -C "$directory"
@@ -44,7 +45,7 @@ case $library in
 		cd "$directory"
 		sources=$(find src tsconfig.json -type f | sort | xargs sha256sum | sha256sum | cut -c 1-16)
 		install_once "$cache/build-$sources" "$sources" build_node "$cache/build-$sources"
-		cp -r "$cache/build-$sources/dist" .
+		cp -R "$cache/build-$sources/dist" .
 		program adapter node "$directory/test/adapter.js"
 		program values node "$directory/test/values.js"
 		;;

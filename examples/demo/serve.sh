@@ -10,6 +10,7 @@ bash scripts/install-deps.sh serve
 . scripts/lib/server.sh
 . scripts/lib/packages.sh
 . examples/demo/lib.sh
+jobq_require_python
 
 demo_server max_connections=60
 # The dashboard only accepts roles that authenticate with a password.
@@ -18,7 +19,7 @@ jobq_sql 'SELECT pg_reload_conf()' >/dev/null
 
 say 'starting the dashboard and a sample application'
 install_venv "$CLIENTS_DIR/demo" examples/demo/requirements.txt
-cp -r tools/web "$JOBQ_TMP/web"
+cp -R tools/web "$JOBQ_TMP/web"
 make -s -C "$JOBQ_TMP/web" -B -j"$(nproc)" PG_CONFIG="$(jobq_pg_config)" \
 	CFLAGS=-O0 LDFLAGS="-Wl,-rpath,$("$(jobq_pg_config)" --libdir)" jobq-web ||
 	jobq_die 'could not build the dashboard; install the libpq and libmicrohttpd header files'

@@ -26,16 +26,16 @@ cp "$modules/iframe-worker/shim/index.js" "$stage/pages/assets/iframe-worker.js"
 
 # Generate the API references for the three client libraries.
 ln -s "$modules" "$stage/"
-cp -r clients/node/{src,tsconfig.json} scripts/docs/typedoc.json "$stage/"
+cp -R clients/node/{src,tsconfig.json} scripts/docs/typedoc.json "$stage/"
 env -C "$stage" typedoc
-cp -r clients/python/src "$stage/python"
+cp -R clients/python/src "$stage/python"
 printf '::: jobq%s\n\n' '' .testing .tracing .django .django.testing .celery \
 	._job.enqueue_options.{,Child,Many,Default,Schedule}Options >"$stage/python.md"
 go run scripts/docs/godoc.go clients/go >"$stage/go.md"
 
 python scripts/docs/stage.py "$stage"
 env -C "$stage" zensical build
-cp -r "$stage/markdown/." "$stage/site/" # llms.txt and the pages that it links to
+cp -R "$stage/markdown/." "$stage/site/" # llms.txt and the pages that it links to
 
 [ -n "$site" ] || rm -rf "${site:=doc/_site}"
 mv -T "$stage/site" "$site"

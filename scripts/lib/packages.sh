@@ -4,6 +4,8 @@
 
 # shellcheck source=scripts/lib/progress.sh
 . "$(dirname "${BASH_SOURCE[0]}")/progress.sh"
+# shellcheck source=scripts/lib/runtimes.sh
+. "$(dirname "${BASH_SOURCE[0]}")/runtimes.sh"
 
 CLIENTS_DIR=${JOBQ_CLIENTS_DIR:-${XDG_CACHE_HOME:-${HOME:-/var/tmp}/.cache}/jobq-clients}
 
@@ -44,6 +46,7 @@ fill_venv()
 # pip requires hashes for all.
 install_venv()
 {
+	jobq_require_python
 	install_once "$1" "$(python3 -VV && cat "$2")" fill_venv "$1" "$2"
 }
 
@@ -55,6 +58,7 @@ fill_npm()
 # install_npm DIRECTORY SOURCE: install the packages listed in SOURCE/package-lock.json.
 install_npm()
 {
+	jobq_require_node
 	install_once "$1" "$(cat "$2"/package*.json)" fill_npm "$1" "$2"
 }
 

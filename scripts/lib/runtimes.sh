@@ -19,3 +19,25 @@ jobq_has_node()
 {
 	jobq_is_at_least "$JOBQ_NODE" node
 }
+
+# Exit with installation advice unless python3 can run the library in a virtual environment.
+jobq_require_python()
+{
+	! { jobq_has_python && python3 -c 'import ensurepip' 2>/dev/null; } || return 0
+	cat >&2 <<-END
+		error: Python $JOBQ_PYTHON or later is required as python3 in PATH, with its venv module.
+		The Python that ships with Debian 12 and 13 is too old. See https://www.python.org/downloads/.
+	END
+	exit 1
+}
+
+# Exit with installation advice unless node can run the library.
+jobq_require_node()
+{
+	! jobq_has_node || return 0
+	cat >&2 <<-END
+		error: Node.js $JOBQ_NODE or later is required in PATH.
+		The Node.js that ships with Debian 12 and 13 is too old. See https://nodejs.org/en/download.
+	END
+	exit 1
+}

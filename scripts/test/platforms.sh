@@ -95,8 +95,11 @@ stub make true
 check 'with PG_CONFIG, an old distribution works without apt' \
 	env PATH="$bin" PG_CONFIG="$pg_config" bash scripts/install-deps.sh dev
 stub python3 'echo Python 3.10.12'
-PG_CONFIG=$pg_config PYTHON=python3 check 'Python 3.10' stops 'Python 3.14' \
-	'bash '{examples/demo.sh,test/check.sh,'scripts/install-deps.sh quickstart'}
+PG_CONFIG=$pg_config PYTHON=python3 check 'Python 3.10' stops 'Python 3.11' \
+	'bash '{examples/demo.sh,test/check.sh}
+stub python3 'echo Python 3.13.5'
+check 'the library refuses Python 3.13' grep -q '^error: Python 3.14 or later' \
+	<(PATH=$bin PG_CONFIG=$pg_config bash scripts/install-deps.sh quickstart 2>&1)
 stub pg_config 'echo PostgreSQL 14.19'
 PG_CONFIG=pg_config check 'PostgreSQL 14' stops 'PostgreSQL 15 or later' "${commands[@]}"
 

@@ -15,7 +15,7 @@ jobq_start fsync=off max_connections=200 jit=off timezone=UTC jobq.max_databases
 	max_worker_processes=60
 
 export EXAMPLES_DIR=$JOBQ_TMP/examples
-cp -r test/docs/prelude "$EXAMPLES_DIR"
+cp -R test/docs/prelude "$EXAMPLES_DIR"
 
 bash clients/conformance/install.sh node "$EXAMPLES_DIR/node_modules/jobq-client"
 ln -s "$CLIENTS_DIR"/node-library/node_modules/* "$EXAMPLES_DIR/node_modules/"

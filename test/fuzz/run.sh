@@ -18,5 +18,5 @@ here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
 
 jobq_start fsync=off jit=off restart_after_crash=on max_prepared_transactions=20 max_connections=60 deadlock_timeout=200ms \
 	autovacuum_naptime=5s 'log_line_prefix=%m [%p] %e %b %q%a '
-cp -r "$here" "$JOBQ_TMP/fuzz" # the server's user may not be able to read the checkout
+cp -R "$here" "$JOBQ_TMP/fuzz" # the server's user may not be able to read the checkout
 as_pg "$PYTHON" "$JOBQ_TMP/fuzz/fuzz.py" --log "$JOBQ_TMP/server.log" "$@"

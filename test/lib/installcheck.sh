@@ -10,7 +10,6 @@ set -u
 CDPATH='' cd "$(dirname "$0")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/packages.sh
-. scripts/lib/runtimes.sh
 suite=$1
 shift
 

@@ -64,7 +64,7 @@ echo '== Go module'
 quiet env -C "$work" GOMODCACHE="$work/modules" GOFLAGS=-modcacherw GOPRIVATE="${RELEASE_URL#https://}" \
 	GIT_ALLOW_PROTOCOL=file:https GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.$work/github/repo.git.insteadOf" \
 	GIT_CONFIG_VALUE_0="$RELEASE_URL" go mod download "$module@v$version"
-cp -r "$work/modules/cache/download" "$download/go-proxy"
+cp -R "$work/modules/cache/download" "$download/go-proxy"
 [ -z "$keep" ] || cp "$out"/* "$keep"
 
 cp --parents doc/get-started/tutorial.md doc/operations/installation.md test/lib/blocks.sh \

@@ -29,7 +29,7 @@ checkout_git()
 # own install.sh would replace the cached packages while other suites are using them.
 compile_node()
 {
-	cp -r "$1"/{src,package.json,tsconfig.json} "$2/" && ln -s "$node_modules" "$2/" &&
+	cp -R "$1"/{src,package.json,tsconfig.json} "$2/" && ln -s "$node_modules" "$2/" &&
 		"$node_modules/.bin/tsc" --noCheck --project "$2"
 }
 

@@ -21,7 +21,7 @@ jobq_build
 
 # The applications are built here, with the Go dependencies of the manual's other examples.
 export APP_DIR=$JOBQ_TMP/app
-cp -r test/servers/app "$APP_DIR"
+cp -R test/servers/app "$APP_DIR"
 cp test/docs/prelude/go.{mod,sum} "$APP_DIR"
 go mod edit -replace="jobq=$PWD/clients/go" "$APP_DIR/go.mod"
 bash clients/conformance/install.sh node "$APP_DIR/node_modules/jobq-client"

@@ -16,8 +16,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 need_python();
-need(run_log([ 'env', '-C', 'clients/python/src', python(), '-Bc', 'import jobq' ]),
-	'a Python that can run the library');
+need(run_log([ python(), '-c', 'import psycopg, sys; sys.exit(sys.version_info < (3, 14))' ]),
+	'Python 3.14 with psycopg 3');
 
 my $tmp = File::Spec->rel2abs(PostgreSQL::Test::Utils::tempdir());
 

@@ -26,7 +26,7 @@ as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null || exit 1
 
 (cd tools/web/vendor && sha256sum --check --quiet SHA256SUMS) || exit 1
 mkdir "$JOBQ_TMP/web"
-cp -r tools/web/. "$JOBQ_TMP/web" && rm -f "$JOBQ_TMP"/web/*.o
+cp -R tools/web/. "$JOBQ_TMP/web" && rm -f "$JOBQ_TMP"/web/*.o
 make -s -C "$JOBQ_TMP/web" PG_CONFIG="$(jobq_pg_config)" WERROR=1 jobq-web || exit 1
 # Install axe-core for the accessibility checks.
 npm ci --prefix "$JOBQ_TMP/web/test" --prefer-offline --ignore-scripts --no-audit --no-fund --fetch-retries 2 >"$JOBQ_TMP/npm.log" 2>&1 ||
