@@ -7,19 +7,14 @@ setup
 	CREATE FUNCTION f(bigint)
 		RETURNS bigint
 			LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN (SELECT count(*) FROM public.known); END';
-	CREATE INDEX own_job ON jobq_internal.job (public.f(id));
-	CREATE INDEX own_backlog ON jobq_internal.group_backlog (public.f(job_id));
-	CREATE INDEX own_ready ON jobq_internal.ready (public.f(job_id));
-	CREATE INDEX own_group ON jobq_internal.job_group (public.f(id));
 	DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$;
 }
-teardown
-{
-	SELECT jobq.drop_queue('q', force => true);
-	DROP INDEX jobq_internal.own_job, jobq_internal.own_backlog, jobq_internal.own_ready, jobq_internal.own_group;
-	DROP FUNCTION f;
-	DROP TABLE known;
-}
+# One transaction per index, since locking several tables could deadlock with the scheduler. A
+# teardown is a single transaction, so there is none, and only one permutation.
+setup { CREATE INDEX own_job ON jobq_internal.job (public.f(id)); }
+setup { CREATE INDEX own_backlog ON jobq_internal.group_backlog (public.f(job_id)); }
+setup { CREATE INDEX own_ready ON jobq_internal.ready (public.f(job_id)); }
+setup { CREATE INDEX own_group ON jobq_internal.job_group (public.f(id)); }
 
 session s1
 setup          { SET jobq.debug_point = 'key-looked-at'; SET statement_timeout = '10 s'; }
@@ -38,5 +33,4 @@ step go        { SELECT pg_advisory_unlock_all(); }
 step result    { SELECT payload, state FROM jobq.jobs ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-permutation hold put1 begin2 put2 go rollback2 result verify
-permutation group2 result verify
+permutation hold put1 begin2 put2 go rollback2 group2 result verify
