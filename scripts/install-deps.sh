@@ -226,8 +226,6 @@ list_missing()
 			toolchains)
 				needs_python=1
 				needs_node=1
-				;&
-			go)
 				need_go
 				need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
 				;;
