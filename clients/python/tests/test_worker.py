@@ -339,14 +339,22 @@ def test_stored_error_includes_sub_exceptions_and_tracebacks(db, queue, jobs):
     assert "in far_down" in error
 
 
-def test_process_forked_by_a_handler_can_be_terminated(db, queue, jobs):
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+@pytest.mark.parametrize("previous", [signal.SIG_DFL, print])  # `python -m jobq` sets a handler
+def test_process_forked_by_a_handler_can_be_terminated(db, queue, jobs, previous):
+    def stay_busy(is_up):
+        is_up.value = True
+        end = time.monotonic() + 30
+        while time.monotonic() < end:
+            pass
+
     @jobq.job(queue=queue)
     def fork(payload):
         forks = multiprocessing.get_context("fork")
-        is_up = forks.Event()
-        child = forks.Process(target=lambda: (is_up.set(), [time.sleep(0.01) for _ in range(3000)]))
+        is_up = forks.RawValue("b")
+        child = forks.Process(target=stay_busy, args=[is_up])
         child.start()
-        is_up.wait(60)
+        until(lambda: is_up.value)
         child.terminate()
         child.join()
         worker.stop()
@@ -354,8 +362,9 @@ def test_process_forked_by_a_handler_can_be_terminated(db, queue, jobs):
 
     fork.enqueue(db, 1)
     worker = jobq.Worker(jobs=[fork])
+    signal.signal(signal.SIGTERM, previous)
     worker.run_until_signal()
-    assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+    assert signal.signal(signal.SIGTERM, signal.SIG_DFL) == previous
     assert jobs.column("result") == [-signal.SIGTERM]
 
 

@@ -31,31 +31,31 @@ class StopSignalHandler:
 
 @contextlib.contextmanager
 def install_handlers(handler: Callable[[int], None]) -> Iterator[None]:
-    """Temporarily handles SIGTERM and SIGINT. Forked children keep the previous behavior."""
+    """Temporarily handles SIGTERM and SIGINT. SIGTERM still terminates a forked child."""
     if threading.current_thread() is not threading.main_thread():
         raise RuntimeError(
             "only the main thread can handle signals: in other threads, use run() and stop()"
         )
-    owner_pid = os.getpid()
     # getsignal() returns None for a handler installed outside Python, which we cannot restore.
     previous_handlers = {
         signum: signal.getsignal(signum) or signal.SIG_DFL for signum in STOP_SIGNALS
     }
 
     def restore() -> None:
-        for signum, previous in previous_handlers.items():
-            signal.signal(signum, previous)
+        while previous_handlers:
+            signal.signal(*previous_handlers.popitem())
 
-    def handle(signum: int, frame: object) -> None:
-        if os.getpid() == owner_pid:
-            handler(signum)
-        else:  # we are in a process forked by a job, where terminate() must still work
+    # This can't be left to a signal handler, because Python doesn't run those in a busy process
+    # that was forked by a thread other than the main one.
+    def reset_in_child() -> None:
+        if previous_handlers:
             restore()
-            signal.raise_signal(signum)
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
+    os.register_at_fork(after_in_child=reset_in_child)
     try:
         for signum in STOP_SIGNALS:
-            signal.signal(signum, handle)
+            signal.signal(signum, lambda signum, frame: handler(signum))
         yield
     finally:
         restore()
