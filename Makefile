@@ -7,7 +7,7 @@
 #	make PRECOMPILE=1    precompile the server headers to speed up a full build
 #	make with_llvm=yes   also build LLVM bitcode; pass this to "make install", too
 #	make format          format the source code
-#	make generate        regenerate doc/reference/sql and test/catalog.txt
+#	make generate        regenerate the update script, doc/reference/sql and test/catalog.txt
 #	make docs            build the HTML manual in doc/_site
 #	make dist            create a source archive from the last commit
 
@@ -35,7 +35,7 @@ UPDATES = $(join $(RELEASES:%=jobq--%--),$(NEXT_RELEASES:%=%.sql))
 DATA = $(wildcard src/sql/updates/*.sql)
 EMPTY_UPDATES = $(filter-out $(notdir $(DATA)),$(UPDATES))
 $(foreach update,$(EMPTY_UPDATES),$(if $(filter %--$(lastword $(subst --, ,$(update))),$(DATA)), \
-	$(error that version changes SQL, so src/sql/updates/$(update) must be written by hand)))
+	$(error that version changes SQL, so src/sql/updates/$(update) is needed: run make generate)))
 DATA_built = $(EXTENSION)--$(EXTVERSION).sql $(EMPTY_UPDATES)
 SCRIPTS = tools/jobq-top
 EXTRA_CLEAN = .build-type src/base/compat.h.gch dashboard_files.inc
@@ -129,6 +129,7 @@ format:
 	bash scripts/lint/lint.sh --format
 
 generate:
+	python3 scripts/update_script.py
 	bash scripts/docs/api.sh
 
 docs:

@@ -379,6 +379,7 @@ sub columns
 {
 	for my $file (all_files())
 	{
+		next if $file =~ m{^src/sql/updates/.*\.sql$};    # generated
 		my $strict = $file =~ m{^src/|^clients/conformance/|^clients/.*\.py$};
 		my $limit = $strict ? 100 : 120;
 		next unless $strict || $file =~ /\.(sql|spec|pl|pm)$/;

@@ -101,7 +101,8 @@ AS $$
 DECLARE
 	own_role text := current_setting('role');
 	sender_role text := (SELECT s.role FROM jobq_internal.outbox_sender s WHERE s.name = o.sender);
-	on_conflict text := coalesce(o.options ->> 'on_conflict', 'keep');
+	-- Rows that 1.0.0-rc1 stored can have `error`, which meant `keep`.
+	on_conflict text := coalesce(nullif(o.options ->> 'on_conflict', 'error'), 'keep');
 	has_window boolean := o.options ?& '{unique_key,unique_for}' AND on_conflict = 'keep';
 	unique_for interval;
 	after bigint[];

@@ -16,7 +16,7 @@ use Time::HiRes ();
 
 our @EXPORT = qw($node jobq_node sql close_sessions poll_until becomes configure advance_clock
   kill_process start_pgbench stop_pgbench_ok verify_ok server_alive_ok sqlstate_of cpu_seconds
-  query_cpu_ok need need_debug_points need_extension need_proc need_python python);
+  query_cpu_ok dump_is_small_ok need need_debug_points need_extension need_proc need_python python);
 
 # The server that sql(), poll_until() and becomes() use by default. The test sets it.
 our $node;
@@ -323,6 +323,17 @@ sub query_cpu_ok
 	}
 	$session->close;
 	return $rows;
+}
+
+# Checks that a custom-format dump of a database's schema is under 1 MB.
+sub dump_is_small_ok
+{
+	my ($server, $db, $name) = @_;
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	my $file = $server->basedir . '/small.dump';
+	system_or_bail($server->installed_command('pg_dump'),
+		'--format=custom', '--schema-only', '--file', $file, $server->connstr($db));
+	return cmp_ok(-s $file, '<', 1e6, $name);
 }
 
 # Checks that no invariant is violated.

@@ -1,7 +1,6 @@
 """Fills one cluster per release. Tests work on copies of it, so they can run in any order."""
 
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 
@@ -17,7 +16,7 @@ class Old:
 
     build: Build
     cluster: Cluster
-    dump: Path
+    dump: str
     effects: dict
 
 
@@ -27,8 +26,6 @@ def old(request):
         cluster.start()
         effects = fill(cluster)
         assert cluster.sql("SELECT * FROM jobq.verify()") == []
-        dump = cluster.path / "shop.dump"
-        # Leave out my_jobs. For a view on jobq.jobs, an archive lists every dependency path through
-        # the extension's own views, which makes it huge and slow to write.
-        cluster.client("pg_dump", "--format=custom", "--exclude-table=my_jobs", "--file", dump)
+        # Before 1.0.0-rc3, my_jobs made every other format huge. The manual says to use this one.
+        dump = cluster.client("pg_dump", "--no-subscriptions")
     return Old(request.param, cluster, dump, effects)

@@ -39,17 +39,16 @@ def restore(cluster, dump):
         FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace""",
         database="fresh",
     )
-    entries = cluster.path / "entries"
-    with entries.open("w") as file:
-        for entry in cluster.client("pg_restore", "--list", dump).splitlines():
-            grant = re.search(r" ACL jobq FUNCTION (.*\))", entry)
+    script = cluster.path / "dump.sql"
+    with script.open("w") as file:
+        for line in dump.split("\n"):
+            grant = re.match(r"(?:GRANT|REVOKE) ALL ON FUNCTION jobq\.(.*\))", line)
             if not grant or grant[1] in signatures:
-                print(entry, file=file)
+                print(line, file=file)
 
     cluster.database = "restored"
     cluster.create_database("restored", extension=False)
-    options = ["--single-transaction", "--no-subscriptions", "--dbname=restored"]
-    cluster.client("pg_restore", *options, "-L", entries, dump)
+    cluster.client("psql", "-Xq", "-vON_ERROR_STOP=1", "--single-transaction", "-f", script)
     cluster.sql("SELECT jobq.adopt()")
 
 
@@ -223,7 +222,7 @@ def test_grants_and_application_objects(new, how):
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
         new.sql("SELECT jobq.enqueue('app')", role="sender")
 
-    if how == "updated":  # a restore leaves out my_jobs, and perhaps the REVOKE on release()
-        assert new.sql("SELECT queue, payload FROM my_jobs", role="app") == [("app", "mine")]
+    assert new.sql("SELECT queue, payload FROM my_jobs", role="app") == [("app", "mine")]
+    if how == "updated":  # a restore may leave out the REVOKE on release()
         with pytest.raises(psycopg.errors.InsufficientPrivilege, match="function release"):
             new.sql("SELECT jobq.release(1, 1)", role="sender")

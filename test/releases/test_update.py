@@ -24,8 +24,8 @@ def compare_with_fresh_installation(cluster):
         # Keep all the context, because an object's name is on its first line.
         diff = unified_diff(only_updated, only_fresh, "updated", "fresh", n=10000, lineterm="")
         pytest.fail(
-            "The updated database differs from a fresh installation. Add your change to the update "
-            "script in src/sql/updates, as src/sql/README.md describes.\n" + "\n".join(diff),
+            "The updated database differs from a fresh installation. Run `make generate`, after "
+            "writing any table changes as src/sql/README.md describes.\n" + "\n".join(diff),
             pytrace=False,
         )
 
@@ -77,6 +77,15 @@ def test_comparison_catches_a_change_that_the_update_script_lacks(still):
     still.update()
     with pytest.raises(pytest.fail.Exception, match=r"(?m)^\+index CREATE INDEX planted "):
         compare_with_fresh_installation(still)
+
+
+def test_views_do_not_inflate_a_dump(still):
+    still.run_file(HERE.parent / "lib/user_views.sql")
+    restart(still, CURRENT)
+    still.update()
+    dump = still.path / "shop.dump"
+    still.client("pg_dump", "--format=custom", "--file", dump)
+    assert dump.stat().st_size < 1e6
 
 
 def test_every_row_is_unchanged(still):

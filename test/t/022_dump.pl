@@ -404,6 +404,12 @@ for my $db (sort keys %pieces)
 	verify_ok($node, "$db: verify() passes after adopt()", $db);
 }
 
+sql('CREATE DATABASE viewed');
+sql('CREATE EXTENSION jobq;' . slurp_file('test/lib/user_views.sql'), 'viewed');
+dump_is_small_ok($node, 'viewed', "views on jobq's views don't inflate a dump");
+is((sqlstate_of($node, 'DROP EXTENSION jobq', 'viewed'))[0], '2BP01', 'they still depend on jobq');
+sql('DROP EXTENSION jobq CASCADE', 'viewed');
+
 server_alive_ok($node);
 $node->stop;
 $other->stop;

@@ -172,6 +172,7 @@ my $token = old('SELECT max(token) FROM claimed');
 my $id = old('SELECT max(job_id) FROM jobq_internal.job_full');
 my $tick = old('SELECT max(instant) FROM jobq_internal.schedule_run');
 verify_ok($old, 'verify() passes on the old server');
+old(slurp_file('test/lib/user_views.sql'));
 my $version = $old->pg_version;
 $old->stop;
 
@@ -219,6 +220,8 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 
 	is($sql->('SELECT timeline_id FROM pg_control_checkpoint()'),
 		'1', "$name: the timeline is reset to 1");
+	$sql->('SELECT jobq_internal.compact_pg_depend()');
+	dump_is_small_ok($new, 'postgres', "$name: views on jobq's views don't inflate a dump");
 	my %after = map { $_ => 1 } split /\n/, $sql->($rows);
 	is(join("\n", grep { !delete $after{$_} } split /\n/, $before),
 		'', "$name: every row is preserved");
@@ -318,8 +321,11 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 		'>', $highest, "$name: tokens keep increasing after a failover");
 	verify_ok($new, "$name: verify() passes at the end");
 	server_alive_ok($new);
-	is( $sql->('DROP EXTENSION jobq; SELECT count(*) FROM pg_namespace WHERE nspname ~ \'^jobq\''),
-		'0', "$name: the extension can be dropped");
+	is( $sql->(
+			q{DROP SCHEMA user_views CASCADE; DROP EXTENSION jobq;
+			SELECT count(*) FROM pg_namespace WHERE nspname ~ '^jobq'}),
+		'0',
+		"$name: the extension can be dropped");
 	$new->stop;
 }
 server_alive_ok($old, 'the old server never crashed');

@@ -237,6 +237,17 @@ subtest 'a duplicate that is not harmless is never dropped' => sub {
 	sql(q{SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL});
 };
 
+subtest "a row that 1.0.0-rc1 stored with on_conflict 'error' is kept" => sub {
+	create_queue('stored');
+	app(q{INSERT INTO jobq.outbox (queue, payload, options)
+		SELECT 'stored', to_jsonb(n), jsonb_build_object(
+			'group_key', 'g', 'unique_key', (n / 2)::text, 'on_conflict', 'error')
+		FROM generate_series(0, 2) n});
+	arrived('three jobs arrive', 3);
+	is(sql(q{SELECT payload FROM jobq.jobs WHERE queue = 'stored' ORDER BY job_id}),
+		"0\n2", 'the duplicate is dropped, and does not block its group');
+};
+
 subtest 'enqueue_many()' => sub {
 	is( app(q{SELECT ord, status FROM jobq.enqueue_many('orders', '["a", "b", null]')}),
 		"1|inserted\n2|inserted\n3|inserted",
