@@ -24,6 +24,7 @@
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_proc.h"
 #include "commands/dbcommands.h"
+#include "commands/defrem.h"
 #include "commands/sequence.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
@@ -407,6 +408,21 @@ wait_event_compat(void)
 #else
 	return PG_WAIT_EXTENSION;
 #endif
+}
+
+/* Return the table that the statement would repack concurrently, or NULL. */
+static inline RangeVar *
+concurrent_repack_target_compat(Node *statement)
+{
+#if PG_VERSION_NUM >= 190000
+	RepackStmt *repack = (RepackStmt *) statement;
+
+	if (IsA(statement, RepackStmt) && repack->relation)
+		foreach_node(DefElem, option,
+					 repack->params) if (strcmp(option->defname, "concurrently") == 0 &&
+										 defGetBoolean(option)) return repack->relation->relation;
+#endif
+	return NULL;
 }
 
 #endif /* JOBQ_COMPAT_H */

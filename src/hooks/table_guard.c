@@ -129,10 +129,30 @@ check_rename(const RenameStmt *statement)
 								"schema to search_path.")));
 }
 
+/*
+ * Raise 0A000 if the relation is guarded. Call this for a rewrite that isn't MVCC-safe: the copied
+ * tuples are invisible to older snapshots, so a concurrent jobq call would see an empty table.
+ */
+static void
+reject_concurrent_rewrite(Oid relid)
+{
+	if (relation_is_guarded(relid))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot rewrite %s while it is in use", qualified_relation_name(relid)),
+				 errdetail("Concurrent jobq calls would not see the rewritten rows."),
+				 errhint("Run VACUUM followed by REINDEX CONCURRENTLY, or use VACUUM FULL.")));
+}
+
 static void
 check_statement(Node *statement)
 {
+	RangeVar *repacked = concurrent_repack_target_compat(statement);
 	ListCell *cell;
+
+	/* This applies to every role, because REPACK only requires MAINTAIN. */
+	if (repacked)
+		reject_concurrent_rewrite(RangeVarGetRelid(repacked, NoLock, true));
 
 	switch (nodeTag(statement))
 	{
@@ -277,28 +297,13 @@ check_trigger(Oid trigger)
 							"are running pg_repack, pass --exclude-extension=jobq.")));
 }
 
-/*
- * Raise 0A000 if a tool such as pg_squeeze swaps a table's files outside a utility statement. The
- * copied tuples are invisible to older snapshots, so a concurrent jobq call would see an empty
- * table.
- */
-static void
-check_rewrite(Oid relid)
-{
-	if (utility_depth == 0 && relation_is_guarded(relid))
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot rewrite %s while it is in use", qualified_relation_name(relid)),
-				 errdetail("Concurrent jobq calls would not see the rewritten rows."),
-				 errhint("Run VACUUM followed by REINDEX CONCURRENTLY, or use VACUUM FULL.")));
-}
-
 /* Check a newly created or altered object, and raise 0A000 if the change is not allowed. */
 void
 table_guard_check_object(ObjectAccessType access, Oid catalog, Oid object)
 {
 	if (access == OAT_POST_CREATE && catalog == TriggerRelationId)
 		check_trigger(object);
-	else if (access == OAT_POST_ALTER && catalog == RelationRelationId)
-		check_rewrite(object);
+	/* Tools such as pg_squeeze swap a table's files outside any utility statement. */
+	else if (access == OAT_POST_ALTER && catalog == RelationRelationId && utility_depth == 0)
+		reject_concurrent_rewrite(object);
 }
