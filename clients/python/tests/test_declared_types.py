@@ -164,11 +164,55 @@ def test_a_type_alias_stands_for_its_value(db, queue):
     assert seen == [[quote("2.20")]]
 
 
-def test_a_child_result_of_another_type_is_fatal():
-    child = jobq.job(queue="unused")(lambda _: "none")
-    parent = jobq.job(queue="unused")(lambda _, job: job.run("a", child, 1, returns=Decimal))
-    with pytest.raises(RuntimeError, match="does not match its declared type"):
-        parent.perform(None)
+@pytest.mark.parametrize("value", ["none", None])
+def test_a_performed_child_result_of_another_type_is_plain_json(value, caplog):
+    child = jobq.job(queue="unused")(lambda _: value)
+    parent = jobq.job(queue="unused")(lambda _, job: [job.run("a", child, 1, returns=Decimal)])
+    assert parent.perform(None) == [value]
+    assert "as plain JSON, because it does not match its type" in caplog.text
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_child_results_that_were_stored_with_another_type_are_plain_json(db, queue, jobs, is_async):
+    seen = []
+    child = jobq.job(queue=f"{queue}-sql", name="child")(quote)
+
+    def sync_parent(_, job):
+        seen[:] = [job.run("a", child, "old"), job.start("b", child, "old").result()]
+        seen.extend(job.run_many("c", child, ["old", "new"]))
+        try:
+            job.run_many("d", child, ["old", "dead"])
+        except jobq.ChildFailed as error:
+            seen.append(error.children[0].result)
+
+    async def async_parent(_, job):
+        handle = await job.start("b", child, "old")
+        seen[:] = [await job.run("a", child, "old"), await handle.result()]
+        seen.extend(await job.run_many("c", child, ["old", "new"]))
+        try:
+            await job.run_many("d", child, ["old", "dead"])
+        except jobq.ChildFailed as error:
+            seen.append(error.children[0].result)
+
+    def finish_children():
+        db.execute(
+            """SELECT CASE payload #>> '{}'
+                WHEN 'old' THEN jobq.complete(job_id, token, '{"cost": 1.5}')::text
+                WHEN 'new' THEN jobq.complete(job_id, token, '{"price": "2.50"}')::text
+                ELSE jobq.fail(job_id, token, 'no price', retry => false)::text
+            END FROM jobq.dequeue(%s)""",
+            [child.queue],
+        )
+        return jobs.column("state", "state IN ('completed', 'dead')")
+
+    parent = jobq.job(queue=queue)(async_parent if is_async else sync_parent)
+    db.execute("SELECT jobq.create_queue(%s)", [child.queue])
+    parent.enqueue(db, None)
+    with working(parent):
+        assert until(finish_children) == ["completed"]
+    old = {"cost": 1.5}
+    assert seen == [old, old, old, quote("2.50"), old]
+    assert type(seen[0]["cost"]) is float
 
 
 @pytest.mark.parametrize("padding", [0, 10_000])

@@ -3,7 +3,6 @@
 import asyncio
 import datetime
 import inspect
-import logging
 import operator
 import threading
 import time
@@ -379,7 +378,7 @@ class Job:
                 run.final_failures.check_retry(name)
             if steps := run.steps:
                 if name in steps:
-                    return self._replay(name, steps[name], codec)
+                    return run.restore_result(f'step "{name}"', steps[name], codec)
                 if (saved := steps.get(FAILURE_PREFIX + name)) is not None:
                     message = str(from_saved_failure(local_name, saved))
                     earlier = Discard(f'step "{name}" failed in an earlier run: {message}')
@@ -422,15 +421,6 @@ class Job:
             original = Discard(f"{text}. Check whether it took effect before you retry")
             raise self._step_failed(name, local_name, value, original, is_last_start=True)
         return status == "last"
-
-    def _replay(self, name: str, stored: Any, codec: ResultCodec) -> Any:
-        try:
-            return codec.restore(stored)
-        except ValueError as error:
-            # The step cannot run again, and the job may have started before it had this type.
-            message = 'replays step "%s" as plain JSON, because it does not match its type: %s'
-            self._run.log(logging.WARNING, message, name, error)
-            return as_stored(stored)
 
     def _raise_if_final(
         self, name: str, local_name: str, raised: BaseException, is_last_start: bool

@@ -504,6 +504,17 @@ class JobRun(Lifecycle):
         self.saved_steps[name] = stored
         return result
 
+    def restore_result(self, source: str, stored: Any, codec: ResultCodec) -> Any:
+        """Gives the stored result of a step or child job its declared type, if it matches."""
+        try:
+            return codec.restore(stored)
+        except ValueError as error:
+            # The work cannot be repeated, and its result may have been stored before it had this
+            # type, or by a library version that wrote the type differently.
+            message = "reads the result of %s as plain JSON, because it does not match its type: %s"
+            self.log(logging.WARNING, message, source, error)
+            return as_stored(stored)
+
     def _fail_to_store(self, name: str, cause: Exception) -> NoReturn:
         text = f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
         self.fail_fatally(f"{text}: {cause}. {RETURN_NOTHING}", cause)

@@ -220,13 +220,9 @@ class ChildCall:
         child = guard_result(child, _DroppedChild)
         if child.state != "completed" or child.result_dropped is not None:
             return child
-        try:
-            return Child(child.id, child.state, self._codec.restore(child.result), child.error)
-        except ValueError as error:
-            self._run.fail_fatally(
-                f"the result of child {child.id} ({self._child.name}) does not match its declared"
-                f" type: {error}"
-            )
+        source = f"child {child.id} ({self._child.name})"
+        result = self._run.restore_result(source, child.result, self._codec)
+        return Child(child.id, child.state, result, child.error)
 
     async def _find(self, failed: list[dict[str, Any]]) -> list[Child] | None:
         """Returns the children that an earlier run has spawned, if all of them have finished.
