@@ -2,7 +2,6 @@
 
 import dataclasses
 import datetime
-from collections.abc import Iterator
 from typing import Any, Literal
 
 from ._checks import check_options
@@ -159,10 +158,6 @@ class Child:
     """The error message, if the child is dead. It is shortened if many children have failed."""
     result_dropped: str | None = None
     """Why the result could not be stored, or `None`."""
-
-    def __iter__(self) -> Iterator[Any]:
-        """Unpacks to `id`, `state`, `result` and `error`."""
-        return iter((self.id, self.state, self.result, self.error))
 
 
 class ChildFailed(Exception):
