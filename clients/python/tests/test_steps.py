@@ -1,8 +1,9 @@
-"""Tests for unserializable step results. The conformance scenarios cover server-side errors."""
+"""Unserializable step results, and wait names. Conformance scenarios cover server-side errors."""
 
 from __future__ import annotations
 
 import contextlib
+import enum
 import functools
 
 import psycopg
@@ -93,3 +94,14 @@ def test_perform_and_run_all_raise_for_an_unserializable_step_result(db, queue, 
         with pytest.raises(RuntimeError, match=MESSAGE):
             run_all(db, [pay])
         assert_not_retried(jobs)
+
+
+def test_a_wait_named_by_a_string_enum_counts_as_reached(db, queue, jobs, caplog):
+    stage = enum.Enum("Stage", {"PAID": "paid"}, type=str).PAID
+    workflow = jobq.job(queue=queue)(lambda _, job: job.suspend(stage))
+    job_id = workflow.enqueue(db, None)
+    with working(workflow):
+        assert jobs.states() == ["suspended"]
+        jobq.signal(db, job_id, stage)
+        assert jobs.states() == ["completed"]
+    assert "without reaching the wait" not in caplog.text

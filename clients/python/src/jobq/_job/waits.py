@@ -90,7 +90,7 @@ async def for_signal(
     # Both functions return a dict whose payload is the signal, or None after a timeout.
     async def find() -> Any:
         used_names.check_wait(full_name, names)
-        if run.unreached_wait == f'wait "{wait}"':
+        if run.unreached_wait == 'wait "' + wait + '"':  # an f-string would use an enum's name
             run.unreached_wait = None
         if run.has_finished_waits:
             return as_stored((await _load_finished_waits(run))["waits"].get(wait))
