@@ -61,7 +61,8 @@ def shape(signature: str) -> tuple[list[str], list[str]]:
     """Returns the arguments without their defaults, and the result columns or the result type."""
     arguments, _, result = " ".join(signature.split()).partition(" RETURNS ")
     names = [part.partition(" DEFAULT ")[0] for part in split(arguments[1:-1], ",") if part]
-    is_table = result.startswith("TABLE")
+    # A table with a single column is a scalar result, which can't grow.
+    is_table = result.startswith("TABLE") and "," in result
     return names, list(split(result.partition("(")[2][:-1], ",")) if is_table else [result]
 
 

@@ -17,7 +17,8 @@ CREATE TABLE jobq_internal.t (a int);
 CREATE VIEW jobq.star AS SELECT * FROM jobq_internal.t;
 CREATE VIEW jobq.nested AS SELECT s.* FROM jobq.star s;
 -- It's a comment; with a semicolon.
-CREATE FUNCTION jobq.grows(a text DEFAULT ',)') RETURNS TABLE (b int) LANGUAGE sql AS $$SELECT 1;$$;
+CREATE FUNCTION jobq.grows(a text DEFAULT ',)') RETURNS TABLE (b int, x int)
+    LANGUAGE sql AS $$SELECT 1, 1;$$;
 COMMENT ON FUNCTION jobq.grows IS 'Old; it''s short.';
 CREATE FUNCTION jobq.calls() RETURNS int LANGUAGE sql
 BEGIN ATOMIC
@@ -30,8 +31,9 @@ CREATE FUNCTION jobq.untouched() RETURNS int LANGUAGE sql AS 'SELECT 1';
 """
 NEW = (
     OLD.replace("(a int)", "(a int, z int)")
-    .replace("',)') RETURNS TABLE (b int)", "'', c int DEFAULT 0) RETURNS TABLE (b int, d int)")
-    .replace("SELECT 1;$$", "SELECT 1, 2$$")
+    .replace("',)')", "'', c int DEFAULT 0)")
+    .replace("x int)", "x int, d int)")
+    .replace("1;$$", "1, 2$$")
     .replace("Old;", "New;")
     .replace("waits()", "waits(n int DEFAULT 1)")
     .replace("_retyped() RETURNS int", "_retyped() RETURNS bigint")
@@ -68,7 +70,7 @@ def test_generated_script_reaches_a_fresh_catalog():
 
 
 @pytest.mark.parametrize(
-    "edit", [("(a text", "(c int, a text"), ("(a text", "(a bytea"), ("(b int)", "(e int)")]
+    "edit", [("(a text", "(c int, a text"), ("(a text", "(a bytea"), ("(b int", "(e int")]
 )
 def test_signature_may_only_grow(edit):
     with pytest.raises(SystemExit, match="can only append .* jobq.grows"):
