@@ -24,8 +24,8 @@ SRCS = $(sort $(wildcard src/*.c src/*/*.c src/*/*/*.c))
 OBJS = $(SRCS:.c=.o)
 # Order matters: functions must be created before the views that call them.
 SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue dequeue libraries \
-	jobs dependencies steps dead_letters groups lists failures workers handlers schedules metrics \
-	problems dashboard outbox shards verify restore end)
+	jobs dependencies steps dead_letters groups lists failures workers handlers commands schedules \
+	metrics problems dashboard outbox shards verify restore end)
 
 # There must be an update script from each release to the next. If src/sql/updates has none, because
 # the release changed no SQL, we generate an empty one.

@@ -323,7 +323,7 @@ sub elog
 sub layers
 {
 	my @layers = (
-		['hooks'], ['background'], ['maintenance'], [ 'api', 'admin', 'monitoring' ],
+		['hooks'], ['background'], ['maintenance'], ['commands'], [ 'api', 'admin', 'monitoring' ],
 		['jobs'], ['transaction'], ['store'], ['cache'], ['shmem'], ['base']);
 	my (%level, %dir_of, %uses);
 	for my $i (0 .. $#layers) { $level{$_} = $i for @{ $layers[$i] } }
@@ -342,9 +342,9 @@ sub layers
 		for (lines_of($file))
 		{
 			$n++;
-			breach("$file:$n: SQL-callable functions belong in api, admin or monitoring")
+			breach("$file:$n: SQL-callable functions belong in commands, api, admin or monitoring")
 			  if /^PG_FUNCTION_INFO_V1/
-			  && $dir !~ /^(api|admin|monitoring)$/
+			  && $dir !~ /^(commands|api|admin|monitoring)$/
 			  && $file ne 'src/jobq.c';
 			my ($included, $other, $header) = m{^#include "((\w+)/(?:\w+/)?(\w+)\.h)"} or next;
 			next unless $dir ne '' && -e "src/$included";
@@ -501,7 +501,7 @@ sub events
 # should be a deliberate decision.
 sub interface
 {
-	my %most = (functions => 89, views => 15);
+	my %most = (functions => 91, views => 16);
 	my $script = join '', map { slurp($_) } glob 'src/sql/*.sql';
 	my $granted = join ' ', $script =~ /^GRANT SELECT ON ([^;]+) TO PUBLIC;/mg;
 	my %count = (

@@ -149,8 +149,13 @@ jobq_grant_queue(PG_FUNCTION_ARGS)
 	SpiScope scope;
 
 	begin_grant_or_revoke(fcinfo, "grant_queue", &args);
+	privileges_require_command_role(args.queue, "grant privileges on it");
 	if (!args.role_exists)
 		report_missing_role(args.role_name);
+	if (args.queue->commands && (args.privileges & (PRIVILEGE_ENQUEUE | PRIVILEGE_CONSUME)))
+		ereport(WARNING, (errmsg("a grant cannot allow a role to enqueue or consume SQL commands"),
+						  errhint("To let a role start a schedule's command with "
+								  "jobq.run_schedule(), grant it \"manage\".")));
 	values[0] = Int32GetDatum(args.queue->id);
 	values[1] = CStringGetTextDatum(args.role_name);
 	values[2] = args.privilege_names;

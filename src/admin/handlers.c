@@ -127,6 +127,7 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	xact_call_begin(db);
 	queue_drop_lock(queue->id, ShareLock);
 	queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	queue_reject_commands(queue, "set a handler for");
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = PointerGetDatum(name);
 	values[2] = CStringGetTextDatum(signature);
@@ -165,6 +166,7 @@ jobq_drop_handler(PG_FUNCTION_ARGS)
 	Datum values[2];
 	uint64 dropped;
 
+	queue_reject_commands(queue, "drop a handler from");
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = PointerGetDatum(get_job_name_arg(fcinfo, 1));
 	xact_call_begin(db);
@@ -209,9 +211,9 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 	TimestampTz deadline;
 	int nrunning;
 
-	if (executor_slot_am_executor())
+	if (executor_slot_mine() != NULL)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						errmsg("cannot call jobq.stop_handlers() from within a handler"),
+						errmsg("cannot call jobq.stop_handlers() from a handler or command"),
 						errhint("Use jobq.pause_queue() to stop a queue from starting new jobs.")));
 	xact_call_begin(db);
 	(void) spi_run_standalone(&set_stopped, NULL, NULL);

@@ -14,6 +14,7 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "funcapi.h"
 #include "miscadmin.h"
@@ -22,6 +23,7 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
+#include "admin/jobs.h"
 #include "admin/redrive.h"
 #include "admin/purge_queue.h"
 #include "base/args.h"
@@ -32,6 +34,7 @@
 #include "base/result.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "cache/spi.h"
 #include "jobs/cancel.h"
 #include "jobs/claims/late_completion.h"
 #include "jobs/event_buffer.h"
@@ -207,6 +210,47 @@ find_finished_job(JobAdminState *admin, int64 id, bool (*callback)(JobAdminState
 	return result;
 }
 
+/* Cancel the waiting job that acquire_live_job() has removed from its queue. */
+static void
+cancel_waiting_job(JobAdminState *admin)
+{
+	JobAttempt attempt = {.number = admin->location.attempt};
+
+	(void) transition_finish(&admin->tables, admin->queue, admin->job_slot, OUTCOME_CANCELLED,
+							 &attempt);
+}
+
+/*
+ * Cancel a queue's waiting jobs, leaving alone any that start in the meantime. The current user
+ * must manage the queue. Requires xact_call_begin().
+ */
+void
+jobs_cancel_waiting(const QueueInfo *queue)
+{
+	static SpiStatement query = {.sql = "SELECT job_id FROM jobq.jobs WHERE queue = $1 AND state IN"
+										" ('ready', 'delayed', 'pending', 'suspended') ORDER BY 1",
+								 .expected = SPI_OK_SELECT,
+								 .nargs = 1,
+								 .argtypes = {TEXTOID}};
+	Datum name = CStringGetTextDatum(queue->name);
+	JobAdminState admin;
+	SpiScope scope;
+	int64 *ids;
+	uint64 n;
+
+	spi_begin(&scope);
+	n = spi_run(&query, &name, NULL);
+	ids = MemoryContextAlloc(scope.caller_context, n * sizeof(int64));
+	for (uint64 i = 0; i < n; i++)
+		ids[i] = spi_int64(i, 1);
+	spi_end(&scope);
+	job_admin_begin(&admin, false);
+	for (uint64 i = 0; i < n; i++)
+		if (acquire_live_job(&admin, ids[i]) == LIVE_JOB_WAITING)
+			cancel_waiting_job(&admin);
+	job_admin_end(&admin);
+}
+
 /*
  * cancel(job_id): cancel a waiting job, or ask the worker running an active job to stop. A dead job
  * is marked outdated. We wait for any transaction that has the job locked. The job's batch members
@@ -232,16 +276,12 @@ jobq_cancel(PG_FUNCTION_ARGS)
 	job_admin_begin(&admin, true);
 	while (status == NULL)
 	{
-		JobAttempt attempt;
 		FinishedLookupResult finished;
 
 		switch (acquire_live_job(&admin, id))
 		{
 			case LIVE_JOB_WAITING:
-				memset(&attempt, 0, sizeof(attempt));
-				attempt.number = admin.location.attempt;
-				(void) transition_finish(&admin.tables, admin.queue, admin.job_slot,
-										 OUTCOME_CANCELLED, &attempt);
+				cancel_waiting_job(&admin);
 				status = "cancelled";
 				break;
 			case LIVE_JOB_ACTIVE:
@@ -339,6 +379,14 @@ update_job_row(JobAdminState *admin, const JobChanges *change)
 	return slot;
 }
 
+/* Raise 42501 or JQ004 unless the current user can give one of the queue's jobs this payload. */
+static void
+check_new_payload(QueueInfo *queue, const Jsonb *payload)
+{
+	privileges_require_command_role(queue, "change a payload");
+	queue_check_json(queue, payload, "payload");
+}
+
 /*
  * Apply the changes to a dead letter, waiting for its row lock if necessary. Returns false if there
  * is no such dead letter, or if the current user does not manage its queue. Raises 55000 if the
@@ -377,7 +425,7 @@ alter_dead_job(JobAdminState *admin, int64 id, const JobChanges *change)
 			 */
 			slot->tts_isnull[Anum_dead_letter_token - 1] = true;
 			if (change->payload && queue)
-				queue_check_json(queue, change->payload, "payload");
+				check_new_payload(queue, change->payload);
 			if (change->priority)
 				slot_set(slot, Anum_dead_letter_priority, Int16GetDatum((int16) *change->priority));
 			if (change->max_attempts)
@@ -428,7 +476,7 @@ alter_waiting_job(JobAdminState *admin, const JobChanges *change)
 	int64 delay;
 
 	if (change->payload)
-		queue_check_json(admin->queue, change->payload, "payload");
+		check_new_payload(admin->queue, change->payload);
 	if (change->run_at)
 		check_starts_before_expiry(admin->job_slot, *change->run_at);
 	if (change->run_at && location->suspended)

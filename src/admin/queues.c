@@ -167,6 +167,7 @@ set_dead_letter_queue(QueueSettings *settings, const text *target, const text *n
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("queue \"%s\" cannot be its own dead-letter queue",
 							   text_to_cstring(name))));
+	queue_reject_commands(queue_by_id(target_id), "send dead jobs to");
 	values[0] = Int32GetDatum(target_id);
 	values[1] = Int32GetDatum(id);
 	if (id != 0 && spi_run(&cycle_query, values, NULL) > 0)
@@ -391,18 +392,22 @@ check_no_restore_in_progress(void)
 
 /* Insert a new queue's row. Returns false if the name is taken. Requires spi_begin(). */
 static bool
-insert_queue(const text *name, const char *owner, const QueueSettings *settings, Oid role)
+insert_queue(const text *name, const char *owner, const QueueSettings *settings,
+			 QueueCommands commands, Oid role)
 {
 	check_shared_limit_privilege(settings, role);
 	check_no_restore_in_progress();
 	ensure_origin_row();
 	/* A manual INSERT bypasses the name lock, so we can still get a conflict. */
-	return write_queue("WITH q AS (INSERT INTO jobq_internal.queue (name, owner%s)"
-					   " VALUES ($1, $2%s) ON CONFLICT (name) DO NOTHING RETURNING id, created)"
-					   " INSERT INTO jobq_internal.announced_queue SELECT id, created,"
-					   " (SELECT id FROM jobq_internal.origin ORDER BY id IN (SELECT id"
-					   " FROM jobq_internal.identity) LIMIT 1) FROM q",
-					   SPI_OK_INSERT, name, owner, settings) > 0;
+	return write_queue(
+			   psprintf("WITH q AS (INSERT INTO jobq_internal.queue (name, owner, commands%%s)"
+						" VALUES ($1, $2, nullif(%d, 0)::\"char\"%%s)"
+						" ON CONFLICT (name) DO NOTHING RETURNING id, created)"
+						" INSERT INTO jobq_internal.announced_queue SELECT id, created,"
+						" (SELECT id FROM jobq_internal.origin ORDER BY id IN (SELECT id"
+						" FROM jobq_internal.identity) LIMIT 1) FROM q",
+						commands),
+			   SPI_OK_INSERT, name, owner, settings) > 0;
 }
 
 /*
@@ -601,7 +606,7 @@ queue_needs_update(const text *name, const QueueSettings *specified, const text 
  */
 static bool
 create_queue_internal(const text *name, const QueueSettings *specified,
-					  const text *dead_letter_queue, ArrayType *reset)
+					  const text *dead_letter_queue, ArrayType *reset, QueueCommands commands)
 {
 	char *owner = GetUserNameFromId(GetUserId(), false);
 	QueueSettings settings;
@@ -617,11 +622,24 @@ create_queue_internal(const text *name, const QueueSettings *specified,
 	spi_begin(&scope);
 	if (dead_letter_queue)
 		set_dead_letter_queue(&settings, dead_letter_queue, name, 0);
-	created = insert_queue(name, owner, &settings, scope.userid);
+	created = insert_queue(name, owner, &settings, commands, scope.userid);
 	spi_end(&scope);
 	if (created && !settings.isnull[SETTING_LIMIT_NAME])
 		propagate_settings_change(name);
 	return created;
+}
+
+/*
+ * Create a queue for the current user's SQL commands. The caller must have called xact_call_begin()
+ * and locked the name. Raises 42710 if the name is taken.
+ */
+QueueInfo *
+queue_create_for_commands(const text *name, const QueueSettings *specified, QueueCommands commands)
+{
+	if (!create_queue_internal(name, specified, NULL, NULL, commands))
+		report_duplicate_queue(name);
+	xact_record_queue_create(queue_by_name(name));
+	return queue_by_name(name);
 }
 
 /* Get the array of setting names to reset, or NULL if it is null or empty. */
@@ -694,7 +712,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	xact_call_begin(db);
 	lock_for_settings(name, &specified);
 	created = !name_is_taken(name, keep_existing) &&
-			  create_queue_internal(name, &specified, dead_letter_queue, reset);
+			  create_queue_internal(name, &specified, dead_letter_queue, reset, COMMANDS_NONE);
 	if (created)
 		xact_record_queue_create(queue_by_name(name));
 	if (!created && on_conflict == CONFLICT_ERROR)
@@ -781,7 +799,7 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 	ascending = hash_queue_name(name) < hash_queue_name(new_name);
 	queue_lock_name(ascending ? name : new_name, ExclusiveLock);
 	queue_lock_name(ascending ? new_name : name, ExclusiveLock);
-	(void) privileges_require_queue(name, PRIVILEGE_OWNER);
+	queue_reject_commands(privileges_require_queue(name, PRIVILEGE_OWNER), "rename");
 	spi_begin(&scope);
 	if (queue_id_by_name(name) == 0)
 		queue_not_found_error(name);

@@ -22,8 +22,10 @@
 #include "admin/role_commands.h"
 #include "admin/role_dependencies.h"
 #include "admin/schema_usage.h"
+#include "base/guc.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
+#include "cache/queue_cache.h"
 #include "cache/spi.h"
 
 /* A function that was just created or changed owner. */
@@ -39,9 +41,8 @@ static List *owner_changes = NIL;
 static void
 report_unconfirmed_handlers(void)
 {
-	ereport(NOTICE, (errmsg("some handlers will not run until they are confirmed"),
-					 errhint("Use jobq.problems() to list the handlers and jobq.set_handler() to "
-							 "confirm them.")));
+	ereport(NOTICE, (errmsg("some handlers or commands will not run until they are confirmed"),
+					 errhint("Call jobq.problems() to see which, and how to confirm them.")));
 }
 
 static Datum
@@ -193,6 +194,42 @@ role_commands_pre_drop_owned(const DropOwnedStmt *statement)
 							 "to delete them.")));
 	}
 	role_dependencies_drop(statement);
+}
+
+/*
+ * Called before a role is dropped. Raises 2BP01 if it has unfinished one-off commands in any
+ * database. We read shared memory, so that the check ends with the commit that finishes the last
+ * job.
+ */
+void
+role_commands_check_drop(Oid role)
+{
+	for (int i = 0; jobq_shared && i < jobq_max_queues; i++)
+	{
+		QueueSlot *slot = &jobq_queues[i];
+		Oid db_oid = slot->db_oid;
+		int64 njobs = 0;
+
+		if (!OidIsValid(db_oid) || slot->commands.kind != COMMANDS_ONE_OFF)
+			continue;
+		/* Loading the queue updates its slot, in case REASSIGN OWNED has just changed the role. */
+		if (db_oid == MyDatabaseId &&
+			(!OidIsValid(extension_oid_if_installed()) || queue_by_id(slot->queue_id) == NULL))
+			continue;
+		SpinLockAcquire(&slot->mutex);
+		if (slot->commands.role == role)
+			njobs = slot->counts[COUNT_READY] + slot->counts[COUNT_DELAYED] +
+					slot->counts[COUNT_PENDING] + slot->counts[COUNT_ACTIVE];
+		SpinLockRelease(&slot->mutex);
+		if (njobs > 0)
+			ereport(ERROR,
+					(errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+					 errmsg("role \"%s\" cannot be dropped because it has unfinished jobq commands",
+							GetUserNameFromId(role, false)),
+					 errhint("Find them in the jobq.commands view of database \"%s\", and wait for "
+							 "them or cancel them.",
+							 get_database_name(db_oid))));
+	}
 }
 
 /* For DROP OWNED, revoke the roles' queue privileges. Queues they own are left intact. */

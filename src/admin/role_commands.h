@@ -7,6 +7,7 @@
 extern bool function_has_handler_signature(Oid function);
 extern void mark_handlers_unconfirmed(const char *condition);
 extern void role_commands_record_owner_change(Oid function);
+extern void role_commands_check_drop(Oid role);
 extern void role_commands_pre_drop_owned(const DropOwnedStmt *statement);
 extern void role_commands_post_utility(Node *statement);
 

@@ -61,11 +61,14 @@ typedef struct TableWithRowOwners
 {
 	const char *name;
 	const char *owner_column;
+	const char *condition; /* selects the rows that block DROP ROLE */
 } TableWithRowOwners;
 
-static const TableWithRowOwners owned_tables[] = {{"queue", "owner"},
-												  {"schedule", "owner"},
-												  {"handler", "role"}};
+/* A queue for one-off commands counts only while it has jobs; see role_commands_check_drop(). */
+static const TableWithRowOwners owned_tables[] = {
+	{"queue", "owner", "commands IS DISTINCT FROM 'o'"},
+	{"schedule", "owner", "true"},
+	{"handler", "role", "handler <> ''"}};
 
 static Oid
 get_row_type(const TableWithRowOwners *table)
@@ -158,8 +161,8 @@ role_owns_rows(const TableWithRowOwners *table, Oid role)
 	spi_begin(&scope);
 	spi_force_index_scans();
 	found = spi_run_uncached(
-				psprintf("SELECT FROM jobq_internal.%s WHERE %s::bytea IN ($1, $2) LIMIT 1",
-						 table->name, table->owner_column),
+				psprintf("SELECT FROM jobq_internal.%s WHERE %s::bytea IN ($1, $2) AND %s LIMIT 1",
+						 table->name, table->owner_column, table->condition),
 				SPI_OK_SELECT, 2, types, values, NULL) > 0;
 	spi_end(&scope);
 	return found;
@@ -208,8 +211,8 @@ roles_out_of_sync(const TableWithRowOwners *table)
 	uint64 n;
 
 	spi_begin(&scope);
-	n = spi_run_uncached(psprintf("SELECT DISTINCT %s::bytea FROM jobq_internal.%s",
-								  table->owner_column, table->name),
+	n = spi_run_uncached(psprintf("SELECT DISTINCT %s::bytea FROM jobq_internal.%s WHERE %s",
+								  table->owner_column, table->name, table->condition),
 						 SPI_OK_SELECT, 0, NULL, NULL, NULL);
 	MemoryContextSwitchTo(scope.caller_context);
 	for (uint64 i = 0; i < n; i++)

@@ -18,6 +18,7 @@
 #include "utils/timestamp.h"
 
 #include "admin/queues.h"
+#include "admin/schedule_define.h"
 #include "admin/schedules.h"
 #include "base/args.h"
 #include "base/clock.h"
@@ -79,6 +80,9 @@ static const JobOption job_options[] = {
 	{"group_key", "group_key", TEXTOID, 0, JOBQ_MAX_NAME},
 };
 
+StaticAssertDecl(FIRST_OPTION_ARG + lengthof(job_options) == NUM_SCHEDULE_ARGS,
+				 "NUM_SCHEDULE_ARGS must match the arguments of schedule()");
+
 /* Columns that are set from the arguments, and the matching parameters. */
 #define SCHEDULE_COLUMNS_SQL                                                                     \
 	"name, cron, queue_id, payload, timezone, missed, overlap, jitter, declared_enabled, owner," \
@@ -94,6 +98,7 @@ typedef struct ScheduleDefinition
 	CronExpr expr;
 	pg_tz *tz;
 	OnConflict on_conflict;
+	bool is_command; /* is this for schedule_sql()? */
 } ScheduleDefinition;
 
 /* Information about an existing schedule with the same name. */
@@ -241,11 +246,39 @@ parse_schedule_args(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 			  BoolGetDatum(PG_ARGISNULL(ARG_ENABLED) || PG_GETARG_BOOL(ARG_ENABLED)));
 	set_param(def, PARAM_OWNER, CStringGetTextDatum(GetUserNameFromId(GetUserId(), false)));
 	queue = privileges_require_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
+	if (!def->is_command)
+		queue_reject_commands(queue, "schedule jobs in");
 	set_param(def, ARG_QUEUE, Int32GetDatum(queue->id));
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
 	queue_check_json(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD), "payload");
 	(void) arg_interval(fcinfo, ARG_JITTER, "jitter", 0, 0, JOBQ_MAX_LEASE_USECS);
 	set_param(def, PARAM_OPTIONS, JsonbPGetDatum(parse_job_options(fcinfo, queue)));
+}
+
+/*
+ * If the schedule exists, raise 42501 unless the role manages it. Raise 42710 if schedule() would
+ * replace a command, or schedule_sql() an ordinary schedule. Requires spi_begin().
+ */
+static void
+check_can_redefine(const ScheduleDefinition *def, Oid role)
+{
+	Datum name = def->values[ARG_NAME];
+	int32 queue_id = schedule_get_queue_id(name);
+	QueueInfo *queue;
+
+	if (queue_id == 0)
+		return;
+	queue = queue_by_id(queue_id);
+	if ((privileges_for_role(queue, role) & PRIVILEGE_MANAGE) == 0)
+		schedule_permission_error(
+			name, "A schedule with this name already exists on a queue that you do not "
+				  "manage. Choose a different name.");
+	if (def->is_command != (queue && queue->commands))
+		ereport(ERROR,
+				(errcode(ERRCODE_DUPLICATE_OBJECT),
+				 errmsg("schedule \"%s\" already exists, and was created by %s()",
+						TextDatumGetCString(name), def->is_command ? "schedule" : "schedule_sql"),
+				 errhint("Choose a different name, or call jobq.unschedule() first.")));
 }
 
 /*
@@ -284,11 +317,7 @@ find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old
 	spi_begin(&scope);
 	if (lock)
 		schedule_lock(name);
-	if ((schedule_get_queue_privileges(name, scope.userid, PRIVILEGE_MANAGE) & PRIVILEGE_MANAGE) ==
-		0)
-		schedule_permission_error(
-			name, "A schedule with this name already exists on a queue that you do not "
-				  "manage. Choose a different name.");
+	check_can_redefine(def, scope.userid);
 	exists = spi_run(lock ? &find_locked : &query, def->values, def->nulls) > 0;
 	if (exists)
 	{
@@ -393,6 +422,33 @@ write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz
 }
 
 /*
+ * Create or update a schedule from the arguments of schedule(). Sets *next to its next run time, or
+ * DT_NOEND if there is none. Returns false if on_conflict has kept an existing schedule.
+ */
+bool
+schedule_define(DbSlot *db, FunctionCallInfo fcinfo, bool is_command, TimestampTz *next)
+{
+	ScheduleDefinition def = {.is_command = is_command};
+	ExistingSchedule old;
+	bool is_kept;
+
+	parse_schedule_args(fcinfo, &def);
+	is_kept = find_existing_schedule(&def, false, &old) && def.on_conflict == CONFLICT_KEEP;
+	*next = is_kept ? DT_NOEND : old.next_run;
+	if (is_kept || old.unchanged)
+		return !is_kept;
+	xact_call_begin(db);
+	queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* prevent a concurrent drop */
+	parse_schedule_args(fcinfo, &def); /* recheck: the name may now refer to another queue */
+	is_kept = find_existing_schedule(&def, true, &old) && def.on_conflict == CONFLICT_KEEP;
+	*next = is_kept ? DT_NOEND : choose_next_run(&def, &old);
+	if (!is_kept)
+		write_schedule(&def, &old, *next);
+	xact_call_end(false);
+	return !is_kept;
+}
+
+/*
  * schedule(name, cron, queue, ...): create a schedule, or update an existing one unless on_conflict
  * is 'keep'.
  *
@@ -408,28 +464,9 @@ PG_FUNCTION_INFO_V1(jobq_schedule);
 Datum
 jobq_schedule(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = check_call_allowed("schedule", CALL_WRITES);
-	ScheduleDefinition def;
-	ExistingSchedule old;
 	TimestampTz next;
 
-	parse_schedule_args(fcinfo, &def);
-	if (find_existing_schedule(&def, false, &old) && def.on_conflict == CONFLICT_KEEP)
-		PG_RETURN_NULL();
-	next = old.next_run;
-	if (!old.unchanged)
-	{
-		xact_call_begin(db);
-		queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* prevent a concurrent drop */
-		parse_schedule_args(fcinfo, &def); /* recheck: the name may now refer to another queue */
-		next = DT_NOEND;
-		if (!find_existing_schedule(&def, true, &old) || def.on_conflict == CONFLICT_REPLACE)
-		{
-			next = choose_next_run(&def, &old);
-			write_schedule(&def, &old, next);
-		}
-		xact_call_end(false);
-	}
+	(void) schedule_define(check_call_allowed("schedule", CALL_WRITES), fcinfo, false, &next);
 	if (TIMESTAMP_IS_NOEND(next))
 		PG_RETURN_NULL();
 	PG_RETURN_TIMESTAMPTZ(next);

@@ -20,6 +20,7 @@
 #include "utils/tuplestore.h"
 
 #include "admin/actor.h"
+#include "admin/jobs.h"
 #include "admin/schedules.h"
 #include "base/args.h"
 #include "base/clock.h"
@@ -98,11 +99,11 @@ schedule_parse_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg
 }
 
 /*
- * Return a role's privileges on the named schedule's queue, or if_missing if there is no such
- * schedule. Requires spi_begin().
+ * Return the ID of the named schedule's queue, or 0 if there is no such schedule. Requires
+ * spi_begin().
  */
-uint32
-schedule_get_queue_privileges(Datum name, Oid role, uint32 if_missing)
+int32
+schedule_get_queue_id(Datum name)
 {
 	static SpiStatement query = {.sql = "SELECT queue_id FROM jobq_internal.schedule"
 										" WHERE name = $1",
@@ -112,9 +113,7 @@ schedule_get_queue_privileges(Datum name, Oid role, uint32 if_missing)
 								 .argtypes = {TEXTOID}};
 	bool isnull;
 
-	if (spi_run(&query, &name, NULL) == 0)
-		return if_missing;
-	return privileges_for_role(queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull))), role);
+	return spi_run(&query, &name, NULL) ? DatumGetInt32(spi_value(0, 1, &isnull)) : 0;
 }
 
 /* Raise a permission error (42501) for the named schedule. */
@@ -133,7 +132,8 @@ schedule_permission_error(Datum name, const char *hint)
 static bool
 can_manage_schedule(Datum name, Oid role)
 {
-	uint32 privileges = schedule_get_queue_privileges(name, role, 0);
+	int32 queue_id = schedule_get_queue_id(name);
+	uint32 privileges = queue_id ? privileges_for_role(queue_by_id(queue_id), role) : 0;
 
 	if ((privileges & PRIVILEGES_GRANTABLE) != 0 && (privileges & PRIVILEGE_MANAGE) == 0)
 		schedule_permission_error(
@@ -153,8 +153,28 @@ lock_schedule_if_permitted(Datum name, Oid role)
 }
 
 /*
+ * Remove a command whose schedule has been deleted, and cancel the runs that haven't started. The
+ * scheduler drops the queue once no run is in progress.
+ */
+static void
+remove_command(const QueueInfo *queue)
+{
+	static SpiStatement delete_handler = {
+		.sql = "DELETE FROM jobq_internal.handler WHERE queue_id = $1",
+		.expected = SPI_OK_DELETE,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	Datum queue_id = Int32GetDatum(queue->id);
+
+	jobs_cancel_waiting(queue);
+	(void) spi_run_standalone(&delete_handler, &queue_id, NULL);
+	scheduler_request_task(TASK_DROP_COMMAND_QUEUES, DT_NOBEGIN);
+}
+
+/*
  * unschedule(name): delete a schedule and its run history. Jobs that it has already enqueued are
- * unaffected. Returns false if the schedule does not exist or is hidden from the current user.
+ * unaffected, unless they are SQL commands. Returns false if the schedule does not exist or is
+ * hidden from the current user.
  *
  * Errors: 22004 for a null name; 42501 if the user has a privilege on the schedule's queue, but
  * does not manage it.
@@ -176,6 +196,7 @@ jobq_unschedule(PG_FUNCTION_ARGS)
 									   .nargs = 1,
 									   .argtypes = {TEXTOID}};
 	DbSlot *db = check_call_allowed("unschedule", CALL_WRITES);
+	QueueInfo *queue = NULL;
 	SpiScope scope;
 	Datum name;
 	bool found;
@@ -184,11 +205,16 @@ jobq_unschedule(PG_FUNCTION_ARGS)
 	name = PG_GETARG_DATUM(0);
 	xact_call_begin(db);
 	spi_begin(&scope);
-	found = lock_schedule_if_permitted(name, scope.userid) &&
-			spi_run(&delete_schedule, &name, NULL) > 0;
+	found = lock_schedule_if_permitted(name, scope.userid);
 	if (found)
+	{
+		queue = queue_by_id(schedule_get_queue_id(name));
+		found = spi_run(&delete_schedule, &name, NULL) > 0;
 		(void) spi_run(&delete_runs, &name, NULL);
+	}
 	spi_end(&scope);
+	if (queue && queue->commands)
+		remove_command(queue);
 	xact_call_end(false);
 	PG_RETURN_BOOL(found);
 }

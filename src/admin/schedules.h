@@ -40,7 +40,7 @@ extern void schedule_trim_runs(Datum name, int64 version, int nadded);
 extern void schedule_lock(Datum name);
 extern void schedule_parse_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg,
 									 CronExpr *expr, pg_tz **tz);
-extern uint32 schedule_get_queue_privileges(Datum name, Oid role, uint32 if_missing);
+extern int32 schedule_get_queue_id(Datum name);
 JOBQ_NORETURN extern void schedule_permission_error(Datum name, const char *hint);
 
 #endif

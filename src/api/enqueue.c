@@ -89,6 +89,24 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch
 }
 
 /*
+ * Like enqueue_one(), but for a job that runs a one-off SQL command. The call must name this queue,
+ * and have no unique key.
+ */
+int64
+enqueue_command(QueueInfo *queue, FunctionCallInfo call, const char *function_name,
+				const JobCommand *command)
+{
+	int64 job_id;
+
+	call->context = &enqueue_with_command;
+	job_id = DatumGetInt64(enqueue_one(call, function_name, false, NULL));
+	xact_call_begin(installation_db_slot());
+	job_command_save(queue, job_id, command);
+	xact_call_end(false);
+	return job_id;
+}
+
+/*
  * jobq.enqueue(): enqueue a job and return its ID. If another job holds the unique key, return that
  * job's ID instead, or null if on_conflict is 'skip'.
  *

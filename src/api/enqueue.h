@@ -5,9 +5,12 @@
 #include "fmgr.h"
 
 #include "api/enqueue_after.h"
+#include "jobs/job_command.h"
 
 extern void enqueue_init_fcinfo(FunctionCallInfo call);
 extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch,
 						 const DependencySpec *parent);
+extern int64 enqueue_command(QueueInfo *queue, FunctionCallInfo call, const char *function_name,
+							 const JobCommand *command);
 
 #endif

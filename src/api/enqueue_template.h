@@ -40,6 +40,12 @@ enum
 	NUM_ENQUEUE_ARGS
 };
 
+/*
+ * A caller that will also save the job's SQL command sets fcinfo->context to this. Any other job in
+ * a queue for one-off commands would have nothing to run.
+ */
+extern Node enqueue_with_command;
+
 /* Options shared by all the jobs in one enqueue call. */
 typedef struct JobTemplate
 {

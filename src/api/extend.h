@@ -12,6 +12,7 @@ extern PGDLLEXPORT Datum jobq_set_cost(PG_FUNCTION_ARGS);
 extern PGDLLEXPORT Datum jobq_step_with_status(PG_FUNCTION_ARGS);
 
 extern TimestampTz extend_job_lease(int64 job_id, int64 token, int64 lease_usecs);
+extern void extend_write_run_log(int64 job_id, int64 token);
 extern LeaseItemStatus extend_peek_status(int64 job_id, int64 token);
 extern void require_lease_and_lock_job(int64 job_id, int64 token);
 extern void require_lease(LeaseList *list, LeaseItem *item);

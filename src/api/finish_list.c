@@ -151,17 +151,18 @@ suspend_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, T
 /*
  * Requeue a job for its next round. It holds up its group just as a suspended job does.
  *
- * An in-database handler runs with its own role's privileges, so only a producer, or the executor
- * itself, may choose its input.
+ * An in-database handler runs with its own role's privileges, so only a producer, or an executor
+ * that is serving this queue, may choose its input.
  */
 static void
 continue_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 			 GroupReleaseState *release, int position)
 {
 	TimestampTz visible_at = timestamp_add(tables->now, request->delay_usecs);
+	const ExecutorSlot *executor = executor_slot_mine();
 
 	if ((request->next_round->payload || request->next_round->headers) &&
-		!executor_slot_am_executor() && handler_count(queue) > 0)
+		(executor == NULL || executor->queue_id != queue->id) && handler_count(queue) > 0)
 		(void) privileges_require_queue(cstring_to_text(queue->name), PRIVILEGE_ENQUEUE);
 	queue_check_json(queue, request->next_round->payload, "payload");
 	queue_check_json(queue, request->next_round->headers, "headers");

@@ -18,6 +18,7 @@
 #include "api/enqueue.h"
 #include "api/enqueue_template.h"
 #include "base/args.h"
+#include "cache/handler_cache.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "store/job_outcome.h"
@@ -117,6 +118,24 @@ origin_header_matches_job(Datum headers, int64 job_id)
 		jsonb_contains, headers, DirectFunctionCall1(jsonb_in, CStringGetDatum(origin))));
 }
 
+/* Enqueue a copy of an enqueue_sql() job, with the same command and role. */
+static Datum
+rerun_command(QueueInfo *queue, int64 job_id, FunctionCallInfo call)
+{
+	JobCommand command;
+
+	privileges_require_command_role(queue, "add jobs");
+	if (!store_command_find(job_id, &command) || handler_count(queue) == 0 ||
+		handler_any_matches(queue, handler_is_unconfirmed))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot rerun job " INT64_FORMAT " because its role has changed", job_id),
+				 errhint("Review its command in the jobq.commands view, and pass it to "
+						 "jobq.enqueue_sql().")));
+	command.nwarnings = 0;
+	return Int64GetDatum(enqueue_command(queue, call, "rerun", &command));
+}
+
 /*
  * rerun(job_id, payload): enqueue a copy of a completed, cancelled or expired job, and return the
  * new ID. If payload is null, reuse the original payload.
@@ -164,7 +183,10 @@ jobq_rerun(PG_FUNCTION_ARGS)
 						errdetail("Payloads are discarded when the queue's keep_payload setting is "
 								  "false."),
 						errhint("Pass the payload as the second argument.")));
-	new_id = enqueue_one(call, "rerun", false, NULL);
+	if (queue->commands == COMMANDS_ONE_OFF)
+		new_id = rerun_command(queue, PG_GETARG_INT64(0), call);
+	else
+		new_id = enqueue_one(call, "rerun", false, NULL);
 	store_finished_close(&lookup);
 	return new_id;
 }
@@ -185,6 +207,7 @@ jobq_can_rerun(PG_FUNCTION_ARGS)
 		outcome == OUTCOME_NONE || outcome == OUTCOME_DEAD ? NULL : queue_by_id(lookup.queue_id);
 	accepted = queue != NULL &&
 			   privileges_held_on_job(queue, PRIVILEGES_TO_READ, lookup.enqueued_by) &&
+			   (!queue->commands || privileges_held(queue, PRIVILEGE_ENQUEUE)) &&
 			   !slot_bool(lookup.row, Anum_history_dependent);
 	store_finished_close(&lookup);
 	PG_RETURN_BOOL(accepted);

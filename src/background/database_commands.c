@@ -177,6 +177,10 @@ terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
 
 		if (nsessions == 0 || cmd->force)
 		{
+			/* This tells a running command that the signal is not aimed at its job. */
+			(void) executor_slot_request_exit_all(db_oid, GetCurrentTimestamp() +
+															  jobq_stop_timeout * INT64CONST(1000));
+
 			/*
 			 * Signal each process only once: a second SIGTERM makes a scheduler exit without saving
 			 * its state.

@@ -46,6 +46,7 @@
 #include "base/role_session.h"
 #include "cache/handler_cache.h"
 #include "jobs/claims/cool_down.h"
+#include "jobs/run_log.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 #include "shmem/test_clock.h"
@@ -107,7 +108,7 @@ claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 	}
 	(void) check_call_allowed("executor", CALL_CLAIMS);
 	queue = queue_by_id(slot->queue_id);
-	if (!executor_may_serve(queue))
+	if (!executor_may_serve(queue) || queue->commands)
 	{
 		executor_commit_xact();
 		return 0;
@@ -241,6 +242,7 @@ run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 	job->values[DELIVERY_DEADLINE] =
 		TimestampTzGetDatum(timestamp_add(start_time, job->time_limit.usecs));
 	job->nulls[DELIVERY_DEADLINE] = false;
+	run_log_begin(job->job_id, job->token, false);
 	result = handler_run(handler, job->values[DELIVERY_PAYLOAD],
 						 heap_form_tuple(executor.delivery_desc, job->values, job->nulls),
 						 executor.delivery_desc, job->time_limit.usecs, &reported_failure);
@@ -291,6 +293,7 @@ run_job(ExecutorJob *job, QueueSlot *slot)
 		MemoryContextSwitchTo(executor.batch_context);
 		edata = CopyErrorData();
 		FlushErrorState();
+		run_log_stop();
 		AbortOutOfAnyTransaction();
 		MemoryContextSwitchTo(executor.batch_context);
 		interrupt = handler_run_end();
@@ -320,12 +323,16 @@ run_job(ExecutorJob *job, QueueSlot *slot)
 	job->done = true;
 	if (disk_full)
 		executor_disk_full_backoff();
+	if (interrupt == HANDLER_STOPPED && jobq_executors[executor.slot].preempted)
+		run_log_add_line("The handler was preempted to free its executor for another queue, and "
+						 "will run again. See jobq.preempt_after and jobq.max_executors.");
 	if (job->skipped || disk_full || interrupt == HANDLER_STOPPED || interrupt == HANDLER_CANCELLED)
 		executor_fail_or_release(job, NULL);
 	else if (error)
 		executor_fail_or_release(job, error);
 	else if (executor.db->executor_failures > 0)
 		executor.db->executor_failures = 0; /* we are healthy, so reset the restart backoff */
+	run_log_clear();
 	return true;
 }
 

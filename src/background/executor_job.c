@@ -40,6 +40,8 @@
 #include "base/guc.h"
 #include "cache/handler_cache.h"
 #include "jobs/claims/session_liveness.h"
+#include "jobs/job_command.h"
+#include "jobs/run_log.h"
 #include "shmem/executor_slots.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
@@ -58,8 +60,8 @@ static text *my_name;
 /*
  * Start a transaction, lock the extension so that it cannot be dropped, and push a snapshot.
  *
- * Returns INSTALLATION_LOCKED on success, and the caller must then call executor_commit_xact(). Any other
- * result indicates why the lock was unavailable, and no transaction is left open.
+ * Returns INSTALLATION_LOCKED on success, and the caller must then call executor_commit_xact(). Any
+ * other result indicates why the lock was unavailable, and no transaction is left open.
  */
 InstallationLockResult
 executor_begin_xact_with_isolation(const char *activity, int isolation_level)
@@ -80,7 +82,10 @@ executor_begin_xact_with_isolation(const char *activity, int isolation_level)
 	return lock;
 }
 
-/* Like executor_begin_xact_with_isolation(), but always READ COMMITTED. Used for our own bookkeeping. */
+/*
+ * Like executor_begin_xact_with_isolation(), but always READ COMMITTED. Used for our own
+ * bookkeeping.
+ */
 InstallationLockResult
 executor_begin_xact(const char *activity)
 {
@@ -260,6 +265,30 @@ executor_claim(QueueInfo *queue, int max_jobs, ExecutorJob **jobs)
 }
 
 /*
+ * Save what the job has logged in this run and, for a command, its warnings. Raises JQ001 if the
+ * lease has been lost. Requires xact_call_begin().
+ */
+void
+executor_save_log(const ExecutorJob *job)
+{
+	const char *warning;
+	int32 nwarnings = run_log_warnings(&warning);
+	QueueInfo *queue;
+	JobCommand command;
+
+	extend_write_run_log(job->job_id, job->token);
+	if (nwarnings == 0)
+		return;
+	queue = queue_by_id(jobq_executors[executor.slot].queue_id);
+	if (queue && queue->commands && store_command_find(job->job_id, &command))
+	{
+		command.nwarnings = nwarnings;
+		command.warning = warning;
+		job_command_save(queue, job->job_id, &command);
+	}
+}
+
+/*
  * Fail or release a job that was not completed, in a separate transaction. If error is not NULL,
  * record a failed attempt; otherwise release the job without using up an attempt. Raises JQ001 if
  * the lease has been lost.
@@ -275,8 +304,9 @@ fail_or_release_job(ExecutorJob *job, const text *error)
 	if (lock != INSTALLATION_LOCKED)
 		return;
 	xact_call_begin(check_call_allowed("executor", CALL_WRITES));
+	executor_save_log(job);
 	if (error)
-		finish_fail_one(job->job_id, job->token, error);
+		finish_fail_one(job->job_id, job->token, error, job->failure_is_free);
 	else
 		finish_release_one(job->job_id, job->token);
 	xact_call_end(false);

@@ -26,6 +26,7 @@ typedef struct ExecutorJob
 	bool needs_lease_recheck; /* lease may have changed since the claim */
 	bool skipped;             /* release the job without running it (e.g., it was cancelled) */
 	bool recording_outcome;   /* if true, errors come from jobq, not the handler */
+	bool failure_is_free;     /* a failure doesn't use an attempt */
 	bool done;                /* no further processing needed */
 } ExecutorJob;
 
@@ -52,6 +53,7 @@ extern void executor_disk_full_backoff(void);
 extern bool executor_may_serve(QueueInfo *queue);
 extern int executor_claim(QueueInfo *queue, int max_jobs, ExecutorJob **jobs);
 extern void executor_extend_lease(ExecutorJob *job);
+extern void executor_save_log(const ExecutorJob *job);
 extern void executor_fail_or_release(ExecutorJob *job, const text *error);
 
 #endif

@@ -75,8 +75,8 @@ static ExecutorSlot *my_slot = NULL;
 static TimeoutId watchdog_timer;
 static volatile sig_atomic_t got_sigterm = false;
 static volatile TimestampTz sigterm_at = 0;
-/* True if the SIGTERM was sent by the job handler that this process was running. */
-static volatile sig_atomic_t sigterm_from_handler = false;
+/* True if the SIGTERM was aimed at the job, rather than at a shutdown. */
+static volatile sig_atomic_t sigterm_fails_job = false;
 static volatile sig_atomic_t handler_running = false;
 static volatile sig_atomic_t committing = false; /* too late to cancel the transaction */
 static volatile sig_atomic_t interrupt_reason = HANDLER_NOT_INTERRUPTED; /* a HandlerInterrupt */
@@ -88,6 +88,9 @@ static volatile int overdue_ticks = 0;
  * SIGTERM handler. A running job gets jobq.stop_timeout to finish. If we then have to interrupt it,
  * it is normally not at fault and is not charged an attempt. But a handler that terminates its own
  * process would be retried forever under that rule, so remember who sent the signal.
+ *
+ * A command is like a session, so pg_terminate_backend() stops it at once and for good. Our own
+ * code always requests an exit before it sends the signal.
  */
 static void
 handle_sigterm(int signo, siginfo_t *info, void *context)
@@ -97,7 +100,9 @@ handle_sigterm(int signo, siginfo_t *info, void *context)
 	if (!got_sigterm)
 	{
 		sigterm_at = GetCurrentTimestamp();
-		sigterm_from_handler = handler_running && info->si_pid == MyProcPid;
+		sigterm_fails_job = handler_running && (my_slot->commands ? info->si_pid != PostmasterPid &&
+																		!my_slot->exit_requested
+																  : info->si_pid == MyProcPid);
 	}
 	got_sigterm = true;
 	SetLatch(MyLatch);
@@ -134,8 +139,8 @@ get_interrupt_reason(TimestampTz now)
 		return HANDLER_CANCELLED;
 	if (now >= deadline)
 		return HANDLER_TIMED_OUT;
-	if (shutdown_grace_expired(now))
-		return sigterm_from_handler ? HANDLER_SELF_TERMINATED : HANDLER_STOPPED;
+	if (shutdown_grace_expired(now) || (sigterm_fails_job && my_slot->commands))
+		return sigterm_fails_job ? HANDLER_TERMINATED : HANDLER_STOPPED;
 	return HANDLER_NOT_INTERRUPTED;
 }
 
@@ -265,6 +270,29 @@ handler_run_start_session(const HandlerInfo *handler)
 }
 
 /*
+ * Put the code that follows under the watchdog, until handler_run_end(). timeout is in
+ * microseconds.
+ */
+void
+handler_run_begin(int64 timeout)
+{
+	QueryCancelPending = false;
+	interrupt_reason = HANDLER_NOT_INTERRUPTED;
+	deadline = GetCurrentTimestamp() + timeout;
+	handler_running = true;
+}
+
+/* Raise 57014 if the job has timed out or been cancelled, in case its code caught that error. */
+void
+handler_run_check_interrupt(void)
+{
+	if (interrupt_reason == HANDLER_TIMED_OUT || interrupt_reason == HANDLER_CANCELLED)
+		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
+						errmsg("%s ignored a cancellation request",
+							   my_slot->commands ? "command" : "handler")));
+}
+
+/*
  * Call a handler in the current transaction, as the handler's role. Depending on its signature, the
  * handler receives the payload, the delivery, or no argument. timeout is in microseconds.
  *
@@ -301,10 +329,7 @@ handler_run(const HandlerInfo *handler, Datum payload, HeapTuple delivery, Tuple
 								: payload;
 	fcinfo->args[0].isnull = false;
 
-	QueryCancelPending = false;
-	interrupt_reason = HANDLER_NOT_INTERRUPTED;
-	deadline = GetCurrentTimestamp() + timeout;
-	handler_running = true;
+	handler_run_begin(timeout);
 	XactReadOnly = read_only;
 	InvokeFunctionExecuteHook(function.oid);
 	value = FunctionCallInvoke(fcinfo);
@@ -313,10 +338,7 @@ handler_run(const HandlerInfo *handler, Datum payload, HeapTuple delivery, Tuple
 		XactReadOnly = false; /* completing the job requires writes */
 	*reported_failure =
 		getBaseType(function.result_type) == BOOLOID && (fcinfo->isnull || !DatumGetBool(value));
-	/* Fail even if the handler caught the cancellation error and returned normally. */
-	if (interrupt_reason == HANDLER_TIMED_OUT || interrupt_reason == HANDLER_CANCELLED)
-		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
-						errmsg("handler ignored a cancellation request")));
+	handler_run_check_interrupt();
 	return result;
 }
 
@@ -345,7 +367,7 @@ handler_run_end(void)
 bool
 handler_run_is_shutdown_error(const ErrorData *error)
 {
-	return got_sigterm && !sigterm_from_handler && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
+	return got_sigterm && !sigterm_fails_job && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
 }
 
 /*
@@ -369,22 +391,33 @@ append_error_field(StringInfo buf, const char *label, const char *text)
 	utf8_append_escaped(buf, text + valid, len - valid);
 }
 
-/* Format an error for storage with the failed attempt. Can be called outside a transaction. */
+/*
+ * Format an error for storage with the failed attempt. Can be called outside a transaction.
+ *
+ * The first line determines the error kind, which people see who may not see a job's contents. A
+ * command's message can quote its text, so that goes on the second line.
+ */
 text *
 handler_run_format_error(const ErrorData *error, HandlerInterrupt reason, HandlerTimeLimit limit)
 {
+	const char *message = error->message ? error->message : "no message";
+	bool is_command = my_slot->commands != COMMANDS_NONE;
 	StringInfoData buf;
 
 	initStringInfo(&buf);
 	if (reason == HANDLER_TIMED_OUT)
-		appendStringInfo(&buf, "handler timed out after %s (%s)", format_duration(limit.usecs),
-						 limit.source);
-	else if (reason == HANDLER_SELF_TERMINATED)
-		appendStringInfoString(&buf, "the handler terminated its own process");
+		appendStringInfo(&buf, "%s timed out after %s (%s)", is_command ? "command" : "handler",
+						 format_duration(limit.usecs), limit.source);
+	else if (reason == HANDLER_TERMINATED)
+		appendStringInfoString(&buf, is_command ? "the command's process was terminated"
+												: "the handler terminated its own process");
+	else if (reason == HANDLER_STOPPED)
+		appendStringInfoString(&buf, "the command was stopped, and may have done part of its work");
 	else
 	{
-		append_error_field(&buf, "", error->message ? error->message : "no message");
+		append_error_field(&buf, "", is_command ? "command failed" : message);
 		appendStringInfo(&buf, " (SQLSTATE %s)", unpack_sql_state(error->sqlerrcode));
+		append_error_field(&buf, "\nERROR: ", is_command ? message : NULL);
 		append_error_field(&buf, "\nDETAIL: ", error->detail);
 		append_error_field(&buf, "\nHINT: ", error->hint);
 	}

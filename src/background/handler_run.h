@@ -13,9 +13,9 @@ typedef enum HandlerInterrupt
 {
 	HANDLER_NOT_INTERRUPTED,
 	HANDLER_TIMED_OUT,
-	HANDLER_CANCELLED,      /* cancel() was called on the job */
-	HANDLER_STOPPED,        /* the executor is shutting down */
-	HANDLER_SELF_TERMINATED /* the handler sent SIGTERM to its own process */
+	HANDLER_CANCELLED, /* cancel() was called on the job */
+	HANDLER_STOPPED,   /* the executor is shutting down */
+	HANDLER_TERMINATED /* a handler terminated its own process, or anyone did a command's */
 } HandlerInterrupt;
 
 extern void handler_run_init(ExecutorSlot *slot);
@@ -26,6 +26,8 @@ extern bool handler_run_role_matches(const HandlerInfo *handler);
 extern bool handler_run_start_session(const HandlerInfo *handler);
 extern Jsonb *handler_run(const HandlerInfo *handler, Datum payload, HeapTuple delivery,
 						  TupleDesc desc, int64 timeout, bool *reported_failure);
+extern void handler_run_begin(int64 timeout);
+extern void handler_run_check_interrupt(void);
 extern HandlerInterrupt handler_run_end(void);
 extern bool handler_run_is_shutdown_error(const ErrorData *error);
 extern text *handler_run_format_error(const ErrorData *error, HandlerInterrupt reason,

@@ -31,6 +31,7 @@
 #include "utils/timestamp.h"
 
 #include "background/databases.h"
+#include "background/launch_commands.h"
 #include "background/launch_executors.h"
 #include "background/launcher.h"
 #include "background/worker_slots.h"
@@ -483,7 +484,7 @@ static TimestampTz
 run_launcher_cycle(void)
 {
 	/* Order matters: earlier steps get first pick of the free worker slots. */
-	static TimestampTz (*const steps[])(void) = {launch_executors, start_probes,
+	static TimestampTz (*const steps[])(void) = {launch_executors, launch_commands, start_probes,
 												 start_due_schedulers, worker_slots_reclaim};
 	TimestampTz next = DT_NOEND;
 

@@ -500,7 +500,7 @@ jobq_scheduler_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	before_shmem_exit(scheduler_exit, (Datum) 0);
-	background_worker_connect(fixed_settings, lengthof(fixed_settings));
+	background_worker_connect(InvalidOid, fixed_settings, lengthof(fixed_settings));
 
 	save_start_request_count();
 	task_context.db = try_find_installation(&task_context.ext_oid);

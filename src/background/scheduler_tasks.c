@@ -52,6 +52,8 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 	[TASK_DELETE_EXPIRED_UNIQUE_KEYS] = &delete_expired_unique_keys,
 	[TASK_DELETE_UNUSED_MEMBERS] = &delete_unused_members,
 	[TASK_DELETE_UNUSED_OUTCOMES] = &delete_unused_outcomes,
+	[TASK_DELETE_UNUSED_COMMANDS] = &delete_unused_commands,
+	[TASK_DROP_COMMAND_QUEUES] = &drop_command_queues,
 };
 
 static TaskRetryState retry_states[NUM_TASKS];

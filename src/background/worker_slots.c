@@ -37,6 +37,7 @@ typedef struct WorkerSlotShortage
 	bool warned;
 } WorkerSlotShortage;
 
+static const char *const kind_names[NUM_WORKER_KINDS] = {"scheduler", "executor", "command"};
 static WorkerSlotShortage shortages[NUM_WORKER_KINDS];
 
 /* Is a scheduler running in any database? */
@@ -58,10 +59,11 @@ warn_no_free_slot(WorkerKind kind)
 									"leases are only processed when dequeue() is called."),
 						  errhint("Increase max_worker_processes and restart the server.")));
 	else
-		ereport(WARNING, (errmsg("could not start jobq executor: out of background worker slots"),
-						  errdetail("Jobs with in-database handlers will wait until an executor is "
-									"available."),
-						  errhint("Increase max_worker_processes and restart the server.")));
+		ereport(
+			WARNING,
+			(errmsg("could not start jobq %s: out of background worker slots", kind_names[kind]),
+			 errdetail("Jobs that run in the database will wait until a slot is free."),
+			 errhint("Increase max_worker_processes and restart the server.")));
 }
 
 /*
@@ -71,11 +73,10 @@ warn_no_free_slot(WorkerKind kind)
 bool
 worker_slots_start(WorkerKind kind, Oid db_oid, int main_arg, BackgroundWorkerHandle **handle)
 {
-	const char *name = kind == WORKER_SCHEDULER ? "scheduler" : "executor";
 	WorkerSlotShortage *shortage = &shortages[kind];
 	TimestampTz now = GetCurrentTimestamp();
 
-	if (background_worker_start(name, db_oid, main_arg, handle))
+	if (background_worker_start(kind_names[kind], db_oid, main_arg, handle))
 	{
 		if (shortage->warned)
 			ereport(LOG, (errmsg("background worker slots are available for jobq again")));

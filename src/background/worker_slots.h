@@ -10,6 +10,7 @@ typedef enum WorkerKind
 {
 	WORKER_SCHEDULER,
 	WORKER_EXECUTOR,
+	WORKER_COMMAND,
 	NUM_WORKER_KINDS
 } WorkerKind;
 

@@ -15,14 +15,15 @@
 #include "utils/guc.h"
 
 #include "base/background_worker.h"
+#include "base/compat.h"
 
 static Oid saved_userid = InvalidOid; /* user to restore after running as another role */
 static int saved_sec_context;
 
 /*
- * Fill in the fields common to all our background workers. kind is "launcher", "scheduler" or
- * "executor". Workers start only after recovery has finished, so a standby runs none until it is
- * promoted.
+ * Fill in the fields common to all our background workers. kind is "launcher", "scheduler",
+ * "executor" or "command". Workers start only after recovery has finished, so a standby runs none
+ * until it is promoted.
  */
 void
 background_worker_init(BackgroundWorker *worker, const char *kind)
@@ -64,12 +65,13 @@ override_settings(const BackgroundWorkerSetting *settings, int n)
 }
 
 /*
- * Connect a background worker to its database and apply the given settings, overriding ALTER ROLE
- * and ALTER DATABASE. Settings unknown to this server version are skipped. Raises 55P03 if we wait
- * longer than STARTUP_LOCK_TIMEOUT for a catalog lock.
+ * Connect a background worker to its database as a role, or as the bootstrap superuser if that is
+ * InvalidOid. Then apply the given settings, overriding ALTER ROLE and ALTER DATABASE. Settings
+ * unknown to this server version are skipped. Raises 55P03 if we wait longer than
+ * STARTUP_LOCK_TIMEOUT for a catalog lock.
  */
 void
-background_worker_connect(const BackgroundWorkerSetting *settings, int n)
+background_worker_connect(Oid role, const BackgroundWorkerSetting *settings, int n)
 {
 	Oid db_oid;
 
@@ -78,7 +80,7 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 	/* We can't use SetConfigOption() yet, because it requires a current user. */
 	(void) set_config_option_ext("lock_timeout", STARTUP_LOCK_TIMEOUT, PGC_SUSET, PGC_S_SESSION,
 								 BOOTSTRAP_SUPERUSERID, GUC_ACTION_SET, true, 0, false);
-	BackgroundWorkerInitializeConnectionByOid(db_oid, InvalidOid, 0);
+	BackgroundWorkerInitializeConnectionByOid(db_oid, role, BYPASS_LOGIN_CHECK_COMPAT);
 	SetConfigOption("lock_timeout", NULL, PGC_SUSET, PGC_S_SESSION);
 	override_settings(settings, n);
 }

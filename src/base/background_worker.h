@@ -20,7 +20,7 @@ extern void background_worker_init(BackgroundWorker *worker, const char *kind);
 
 extern bool background_worker_start(const char *kind, Oid db_oid, int main_arg,
 									BackgroundWorkerHandle **handle);
-extern void background_worker_connect(const BackgroundWorkerSetting *settings, int n);
+extern void background_worker_connect(Oid role, const BackgroundWorkerSetting *settings, int n);
 extern void background_worker_reload_config(void);
 extern void background_worker_begin_xact(void);
 extern void background_worker_set_role(Oid role);
@@ -30,5 +30,6 @@ extern void background_worker_reset_role(void);
 extern PGDLLEXPORT void jobq_launcher_main(Datum arg);
 extern PGDLLEXPORT void jobq_scheduler_main(Datum arg);
 extern PGDLLEXPORT void jobq_executor_main(Datum arg);
+extern PGDLLEXPORT void jobq_command_main(Datum arg);
 
 #endif

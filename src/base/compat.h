@@ -28,6 +28,7 @@
 #include "commands/sequence.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "postmaster/bgworker.h"
 #include "replication/message.h"
 #include "storage/condition_variable.h"
 #include "storage/latch.h"
@@ -41,6 +42,7 @@
 #include "storage/backendid.h"
 #include "storage/sinvaladt.h"
 #endif
+#include "tcop/pquery.h"
 #include "utils/acl.h"
 #include "utils/backend_status.h"
 #include "utils/guc_tables.h"
@@ -423,6 +425,35 @@ concurrent_repack_target_compat(Node *statement)
 										 defGetBoolean(option)) return repack->relation->relation;
 #endif
 	return NULL;
+}
+
+/* The flag that lets a background worker connect as a role without LOGIN, or 0 if there is none. */
+#if PG_VERSION_NUM >= 170000
+#define BYPASS_LOGIN_CHECK_COMPAT BGWORKER_BYPASS_ROLELOGINCHECK
+#else
+#define BYPASS_LOGIN_CHECK_COMPAT 0
+#endif
+
+/* Can "member" switch to "role" with SET ROLE? */
+static inline bool
+member_can_set_role_compat(Oid member, Oid role)
+{
+#if PG_VERSION_NUM >= 160000
+	return member_can_set_role(member, role);
+#else
+	return is_member_of_role(member, role);
+#endif
+}
+
+/* Run a portal to completion as a top-level statement, discarding its rows. */
+static inline void
+portal_run_compat(Portal portal, QueryCompletion *completion)
+{
+#if PG_VERSION_NUM >= 180000
+	(void) PortalRun(portal, FETCH_ALL, true, None_Receiver, None_Receiver, completion);
+#else
+	(void) PortalRun(portal, FETCH_ALL, true, true, None_Receiver, None_Receiver, completion);
+#endif
 }
 
 #endif /* JOBQ_COMPAT_H */

@@ -26,6 +26,7 @@ bool jobq_session_liveness = false;
 int jobq_scheduler_idle_timeout = 10;
 int jobq_event_buffer = 4096;
 int jobq_max_executors = 4;
+int jobq_max_commands = 4;
 int jobq_executor_idle_timeout = 10;
 int jobq_stop_timeout = 3000;
 int jobq_preempt_after = 10000;
@@ -49,6 +50,37 @@ define_debug_gucs(void)
 							NULL, NULL);
 }
 #endif
+
+/* Define the GUCs for in-database handlers and SQL commands. */
+static void
+define_executor_gucs(void)
+{
+	DefineCustomIntVariable(
+		"jobq.max_executors",
+		"Maximum number of processes running in-database handlers, across all databases.",
+		"Each counts against max_worker_processes. 0 disables in-database handlers.",
+		&jobq_max_executors, 4, 0, 1024, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.max_commands", "Maximum number of SQL commands running, across all databases.",
+		"Each counts against max_worker_processes, and two of those slots are always left for a "
+		"scheduler and an in-database handler. Commands from enqueue_sql() get at most half of "
+		"the limit, but at least one. 0 disables commands.",
+		&jobq_max_commands, 4, 0, 1024, PGC_SIGHUP, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.executor_idle_timeout", "Idle time after which an in-database handler process exits.",
+		NULL, &jobq_executor_idle_timeout, 10, 1, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.stop_timeout", "Shutdown grace period for in-database handlers and commands.",
+		"Applies when the process is terminated or the server stops. A handler that takes "
+		"longer is interrupted, and its job is requeued without using an attempt.",
+		&jobq_stop_timeout, 3000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.preempt_after",
+		"Run time after which an in-database handler can be preempted for a starved queue.",
+		"The interrupted job is requeued without using an attempt, freeing its executor for a "
+		"queue that has none. 0 disables preemption.",
+		&jobq_preempt_after, 10000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
+}
 
 /* Define our GUCs. Called once, when the library is preloaded at server start. */
 void
@@ -117,25 +149,7 @@ guc_init(void)
 							"Idle time after which a database's scheduler process exits.",
 							"It restarts automatically when needed.", &jobq_scheduler_idle_timeout,
 							10, 1, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"jobq.max_executors",
-		"Maximum number of processes running in-database handlers, across all databases.",
-		"Each counts against max_worker_processes. 0 disables in-database handlers.",
-		&jobq_max_executors, 4, 0, 1024, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"jobq.executor_idle_timeout", "Idle time after which an in-database handler process exits.",
-		NULL, &jobq_executor_idle_timeout, 10, 1, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"jobq.stop_timeout", "Shutdown grace period for in-database handlers.",
-		"Applies when the process is terminated or the server stops. A handler that takes "
-		"longer is interrupted, and its job is requeued without using an attempt.",
-		&jobq_stop_timeout, 3000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"jobq.preempt_after",
-		"Run time after which an in-database handler can be preempted for a starved queue.",
-		"The interrupted job is requeued without using an attempt, freeing its executor for a "
-		"queue that has none. 0 disables preemption.",
-		&jobq_preempt_after, 10000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
+	define_executor_gucs();
 #ifdef JOBQ_DEBUG
 	define_debug_gucs();
 #endif

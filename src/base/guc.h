@@ -15,6 +15,7 @@ extern bool jobq_session_liveness;
 extern int jobq_scheduler_idle_timeout; /* seconds */
 extern int jobq_event_buffer;           /* number of events */
 extern int jobq_max_executors;
+extern int jobq_max_commands;
 extern int jobq_executor_idle_timeout; /* seconds */
 extern int jobq_stop_timeout;          /* milliseconds */
 extern int jobq_preempt_after;         /* milliseconds */

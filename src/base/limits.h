@@ -25,6 +25,7 @@
 #define JOBQ_MAX_SPAWN 10000          /* child jobs per call */
 #define JOBQ_MAX_ARRAY_LENGTH 1000000 /* elements in an array argument */
 #define JOBQ_MAX_ERROR_BYTES 8192     /* longer error messages are truncated */
+#define JOBQ_MAX_COMMAND_BYTES (1024 * 1024)
 #define JOBQ_MAX_ATTEMPTS 1000000
 #define JOBQ_DEFAULT_PRIORITY 1000
 #define JOBQ_MAX_LEASE_USECS (INT64CONST(30) * 86400 * 1000000)    /* 30 days */

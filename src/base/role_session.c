@@ -129,7 +129,7 @@ role_session_connect(void)
 	};
 
 	save_server_settings();
-	background_worker_connect(fixed, lengthof(fixed));
+	background_worker_connect(InvalidOid, fixed, lengthof(fixed));
 	reset_superuser_settings();
 }
 

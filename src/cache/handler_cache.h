@@ -13,12 +13,17 @@ typedef struct HandlerInfo
 {
 	char *name;      /* job name, or "*" for the queue's default handler */
 	uint32 id;       /* hash of name, identifying the handler within its queue; never 0 */
-	char *signature; /* function signature */
+	char *signature; /* function signature, or "" in a command queue */
 	RoleRef *role;
 	char *search_path;
 	int concurrency;
 	int64 timeout;  /* in microseconds, or 0 if not set */
 	bool confirmed; /* false if set_handler() still has to confirm the role */
+
+	/* These are set only for a schedule_sql() command. */
+	char *command;
+	char *defined_by;
+	int64 first_job; /* jobs with lower IDs predate the role's confirmation, and must not run */
 } HandlerInfo;
 
 /* Information needed to call a handler's function. */

@@ -84,6 +84,8 @@ static const TableAndIndexNames table_names[TABLE_HISTORY] = {
 	[TABLE_OUTCOME] = {"outcome", {"outcome_job", "outcome_check_at", "outcome_bad_run"}},
 	[TABLE_ONCE_RECORD] = {"once_record", {"once_record_pkey", "once_record_expires"}},
 	[TABLE_LOST_JOB] = {"lost_job", {NULL}},
+	[TABLE_JOB_COMMAND] = {"job_command",
+						   {"job_command_pkey", "job_command_check_at", "job_command_queue"}},
 	[TABLE_HISTORY_EXPIRY] = {"history_expiry", {NULL}},
 	[TABLE_OUTBOX] = {"outbox", {"outbox_pkey", "outbox_error"}},
 };

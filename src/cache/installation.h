@@ -43,6 +43,7 @@ typedef enum JobqTable
 	TABLE_OUTBOX,
 	TABLE_ONCE_RECORD,
 	TABLE_LOST_JOB,
+	TABLE_JOB_COMMAND,
 	TABLE_HISTORY_EXPIRY,
 	TABLE_HISTORY, /* first of the history ring tables; see store_history.c */
 	TABLE_HISTORY_FAR = TABLE_HISTORY +

@@ -197,6 +197,21 @@ get_implicit_privileges(Oid role)
 }
 
 /*
+ * Remove the privileges that a command queue withholds, whatever their source. Nobody may consume
+ * it, or a job could complete without running. Only members of its role may enqueue, because a
+ * payload steers SQL that runs as that role.
+ */
+static uint32
+restrict_for_commands(const QueueInfo *queue, Oid role, uint32 privileges)
+{
+	if (privileges & PRIVILEGE_CONSUME)
+		privileges = (privileges & ~PRIVILEGE_CONSUME) | PRIVILEGE_READ;
+	if (!member_can_set_role_compat(role, role_ref_oid(queue->owner)))
+		privileges &= ~PRIVILEGE_ENQUEUE;
+	return privileges;
+}
+
+/*
  * Return a role's privileges on a queue. Pass NULL for a queue that has been dropped. The caller
  * must have called check_call_allowed() in this transaction.
  */
@@ -209,7 +224,7 @@ privileges_for_role(QueueInfo *queue, Oid role)
 	uint32 privileges;
 
 	/* Fast path: superuser_arg() has its own cache, which is cheaper than our hash lookup. */
-	if (superuser_arg(role) || queue == NULL)
+	if (queue == NULL || (superuser_arg(role) && !queue->commands))
 		return get_implicit_privileges(role);
 	memset(&key, 0, sizeof(key));
 	key.queue_id = queue->id;
@@ -233,6 +248,8 @@ privileges_for_role(QueueInfo *queue, Oid role)
 	 */
 	if (installation_has_multiple_origins())
 		privileges &= get_implicit_privileges(role) | PRIVILEGE_ENQUEUE;
+	if (queue->commands)
+		privileges = restrict_for_commands(queue, role, privileges);
 	entry = hash_search(privilege_cache, &key, HASH_ENTER, NULL);
 	entry->queue_generation = queue->generation;
 	entry->roles_generation = generation;
@@ -240,11 +257,11 @@ privileges_for_role(QueueInfo *queue, Oid role)
 	return privileges;
 }
 
-/* Return true if the current user owns the queue or has any of the given privileges on it. */
+/* Return true if the current user has any of the given privileges on the queue. */
 bool
 privileges_held(QueueInfo *queue, uint32 privileges)
 {
-	return (privileges_for_role(queue, GetUserId()) & (privileges | PRIVILEGE_OWNER)) != 0;
+	return (privileges_for_role(queue, GetUserId()) & privileges) != 0;
 }
 
 /*
@@ -322,6 +339,21 @@ privileges_may_create_queue(Oid role)
 	return privileges_may_call_function("create_queue", role);
 }
 
+/*
+ * If the queue runs SQL commands, raise 42501 unless the current user is a member of their role.
+ * action completes the sentence "Only members of the role can ...".
+ */
+void
+privileges_require_command_role(QueueInfo *queue, const char *action)
+{
+	if (queue && queue->commands && !privileges_held(queue, PRIVILEGE_ENQUEUE))
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("permission denied for queue \"%s\"", queue->name),
+				 errdetail("Its SQL commands run as role \"%s\".", role_ref_name(queue->owner)),
+				 errhint("Only members of that role can %s.", action)));
+}
+
 /* Pick one privilege from the bitmask to suggest in an error hint, and return its name. */
 static const char *
 privilege_name(uint32 privileges)
@@ -348,6 +380,10 @@ privileges_require_queue(const text *name, uint32 privileges)
 
 	if (queue && privileges_held(queue, privileges))
 		return queue;
+	if (queue && privileges == PRIVILEGE_CONSUME && privileges_held(queue, PRIVILEGES_TO_LIST))
+		queue_reject_commands(queue, "consume");
+	if (queue && privileges == PRIVILEGE_ENQUEUE && privileges_held(queue, PRIVILEGES_TO_LIST))
+		privileges_require_command_role(queue, "add jobs");
 	/*
 	 * Users who can create queues may be told that the queue doesn't exist, since they could find
 	 * that out anyway by trying to create it.

@@ -52,6 +52,7 @@ extern bool privileges_may_create_queue(Oid role);
 extern QueueInfo *privileges_require_queue(const text *name, uint32 privileges);
 extern QueueInfo *privileges_require_queue_arg(FunctionCallInfo fcinfo, int argno,
 											   uint32 privileges);
+extern void privileges_require_command_role(QueueInfo *queue, const char *action);
 extern void privileges_check_any_queue(const char *function_name, uint32 privileges);
 extern uint32 privileges_from_name(const char *privilege);
 

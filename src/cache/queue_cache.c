@@ -73,7 +73,8 @@ enum
 	Anum_queue_on_crash,
 	Anum_queue_keep_payload,
 	Anum_queue_group_concurrency,
-	Natts_queue = Anum_queue_group_concurrency
+	Anum_queue_commands,
+	Natts_queue = Anum_queue_commands
 };
 
 /* Access a column of a tuple that has been deformed into v (values) and n (null flags). */
@@ -332,6 +333,18 @@ set_owner(QueueInfo *queue, const RoleRef *owner)
 		pfree(old);
 }
 
+/* Tell the launcher which role a command queue's processes should connect as. */
+static void
+publish_command_role(const QueueInfo *queue)
+{
+	Oid role = role_ref_oid(queue->owner);
+
+	SpinLockAcquire(&queue->slot->mutex);
+	queue->slot->commands.kind = queue->commands;
+	queue->slot->commands.role = role;
+	SpinLockRelease(&queue->slot->mutex);
+}
+
 /* Create or refresh a queue's cache entry from its jobq_internal.queue tuple. */
 static QueueInfo *
 cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
@@ -351,6 +364,7 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 		memset((char *) queue + sizeof(int32), 0, sizeof(QueueInfo) - sizeof(int32));
 	text_to_cstring_buffer(DatumGetTextPP(VALUE(name)), queue->name, sizeof(queue->name));
 	set_owner(queue, PG_DETOAST_DATUM_PACKED(VALUE(owner)));
+	queue->commands = n[Anum_queue_commands - 1] ? COMMANDS_NONE : DatumGetChar(VALUE(commands));
 	queue->paused = DatumGetBool(VALUE(paused));
 	queue->notify = DatumGetBool(VALUE(notify));
 	queue->max_attempts = DatumGetInt32(VALUE(max_attempts));
@@ -394,6 +408,8 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->slot = shmem_get_queue_slot(MyDatabaseId, installation_extension_oid(false), id);
 	read_limit_members(queue, rel, snapshot);
 	publish_limit_settings(queue);
+	if (queue->commands && queue->slot)
+		publish_command_role(queue);
 	queue->exists = true;
 	queue->generation++;
 
@@ -512,6 +528,20 @@ queue_by_name(const text *name)
 	if (queue == NULL)
 		queue_not_found_error(name);
 	return queue;
+}
+
+/* Raise 42809 if the queue runs SQL commands. action completes the message "cannot ...". */
+void
+queue_reject_commands(const QueueInfo *queue, const char *action)
+{
+	if (queue && queue->commands)
+		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
+						errmsg("cannot %s queue \"%s\", because it runs SQL commands", action,
+							   queue->name),
+						queue->commands == COMMANDS_ONE_OFF
+							? errhint("Use jobq.enqueue_sql(). The server runs the jobs itself.")
+							: errhint("Use jobq.schedule_sql() and jobq.unschedule(). The server "
+									  "runs the jobs itself.")));
 }
 
 /* Look up a queue by ID. Returns NULL if it does not exist. */

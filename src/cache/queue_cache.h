@@ -100,6 +100,7 @@ typedef struct QueueInfo
 	bool notify;
 	char name[JOBQ_MAX_QUEUE_NAME + 1];
 	RoleRef *owner;
+	QueueCommands commands; /* set if its jobs are SQL commands, which run as the owner */
 	int32 max_attempts;
 	int64 lease;
 	int64 timeout; /* 0 if there is no timeout */
@@ -208,6 +209,7 @@ JOBQ_NORETURN extern void queue_not_found_error(const text *name);
 extern QueueInfo *queue_by_name(const text *name);
 extern QueueInfo *queue_find(const text *name);
 extern QueueInfo *queue_by_id(int32 id);
+extern void queue_reject_commands(const QueueInfo *queue, const char *action);
 extern bool queue_begin_claim(QueueInfo *queue);
 extern int queue_list_ids(MemoryContext context, int32 **ids);
 extern bool queue_exists_dirty(int32 id);

@@ -154,6 +154,8 @@ on_object_access(ObjectAccessType access, Oid catalog, Oid object, int column, v
 	}
 	if (access == OAT_POST_ALTER)
 		function_renames_record(catalog, object);
+	if (access == OAT_DROP && catalog == AuthIdRelationId)
+		role_commands_check_drop(object);
 }
 
 /* Install the hooks. Called once, from _PG_init(). */

@@ -269,12 +269,20 @@ finish_history_row(JobTables *tables)
 		flush_history(tables);
 }
 
+/* Return the attempt's start time, or 0 if the job wasn't leased. */
+static TimestampTz
+attempt_start(const JobAttempt *attempt)
+{
+	if (attempt->token == 0)
+		return 0;
+	return attempt->handler_started_at != 0 ? attempt->handler_started_at : attempt->leased_at;
+}
+
 /* Return the attempt's run time in microseconds, or EVENT_NO_DURATION if the job wasn't leased. */
 static int64
 attempt_duration(const JobTables *tables, const JobAttempt *attempt)
 {
-	TimestampTz began =
-		attempt->handler_started_at != 0 ? attempt->handler_started_at : attempt->leased_at;
+	TimestampTz began = attempt_start(attempt);
 
 	return attempt->token == 0 ? EVENT_NO_DURATION : Max(tables->now - began, 0);
 }
@@ -301,7 +309,8 @@ record_finished_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Jo
 	xact_add_to_counter(queue, outcome_counters[outcome], 1);
 	event_emit_attempt_end(queue, outcome_events[outcome], job, attempt->number,
 						   attempt_duration(tables, attempt), NULL, attempt->result);
-	outcome_record_finished_job(queue, job, tables->now, outcome, attempt->result, NULL);
+	outcome_record_finished_job(queue, job, attempt_start(attempt), tables->now, outcome,
+								attempt->result, NULL);
 	wake_record_finished_job(job_id);
 	if (outcome == OUTCOME_COMPLETED)
 		xact_record_duration(queue, LATENCY_RUN, attempt_duration(tables, attempt));
@@ -430,7 +439,7 @@ transition_delete(JobTables *tables, QueueInfo *queue, TupleTableSlot *job)
 		store_unique_windows_delete(store_ensure_open(&tables->unique_window, TABLE_UNIQUE_WINDOW),
 									queue->id, slot_text(job, Anum_job_unique_key), job_id, false);
 	event_emit_job(queue, EVENT_DELETED, job, -1, EVENT_NO_DELAY, NULL);
-	outcome_record_finished_job(queue, job, tables->now, OUTCOME_DELETED, NULL, NULL);
+	outcome_record_finished_job(queue, job, 0, tables->now, OUTCOME_DELETED, NULL, NULL);
 	erase_add_job(job_id);
 	wake_record_finished_job(job_id);
 	return true;
@@ -662,7 +671,8 @@ mark_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAtt
 
 	/* Delete the row first, since that refreshes the slot if a user has updated it manually. */
 	(void) delete_job_row(tables, job, 0);
-	outcome_record_finished_job(queue, job, tables->now, OUTCOME_DEAD, NULL, error);
+	outcome_record_finished_job(queue, job, attempt_start(attempt), tables->now, OUTCOME_DEAD, NULL,
+								error);
 	/* Make any new failure row visible, so that it is moved into the dead letter. */
 	CommandCounterIncrement();
 	steps = steps_remove(queue, job_id, 0, 0, STEPS_KEEP_ALL);
@@ -724,7 +734,7 @@ may_complete_late(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attem
 static int
 backoff_attempt_count(TupleTableSlot *job, const JobAttempt *attempt, const JobFailure *failure)
 {
-	if (failure->is_free_attempt)
+	if (failure->crashed && failure->is_free_attempt)
 		return slot_int32_or_zero(job, Anum_job_crashes);
 	return attempts_for_backoff(job, attempt->number);
 }
@@ -772,7 +782,7 @@ transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const 
 	const LostLease *lease = attempt->token != 0 ? &lost : NULL;
 
 	if (!failure->crashed)
-		store_job_set_crashes(tables->job, job, 0, 0);
+		store_job_set_crashes(tables->job, job, 0, failure->is_free_attempt ? 1 : 0);
 	xact_add_to_counter(queue, TOTAL_FAILED, 1);
 	if (!failure->is_free_attempt && attempts_used(job, attempt->number) >= 3)
 		xact_record_repeated_failure(queue, job_id);

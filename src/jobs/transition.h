@@ -74,7 +74,7 @@ typedef struct JobFailure
 	int64 retry_in_usecs; /* retry delay, or RETRY_IN_DEFAULT for the queue's backoff */
 	bool retryable;       /* if false, mark the job dead even if attempts remain */
 	bool crashed;         /* crash_record_for_job() has counted the attempt as a crash */
-	bool is_free_attempt; /* the crash doesn't count toward max_attempts */
+	bool is_free_attempt; /* the attempt doesn't count toward max_attempts */
 } JobFailure;
 
 /*

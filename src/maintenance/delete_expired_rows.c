@@ -2,7 +2,7 @@
  *
  * delete_expired_rows.c
  *		Deletes expired once() records, unique key reservations that have no job, and leftover
- *		dependency data.
+ *		dependency data and SQL commands.
  *
  * This cleanup is not urgent, because a session that needs an expired key simply replaces the row.
  * We therefore let expired rows accumulate and delete them in batches.
@@ -157,6 +157,23 @@ static CleanupStatements outcome_cleanup = {
 	.next_expiry = {.sql = "SELECT check_at FROM jobq_internal.outcome ORDER BY check_at LIMIT 1",
 					.expected = SPI_OK_SELECT}};
 
+/* A job's SQL command is needed for as long as the job is live, dead or in the history. */
+static CleanupStatements command_cleanup = {
+	.purge = {.sql = DELETE_OR_RENEW(
+				  "jobq_internal.job_command",
+				  "CASE WHEN (SELECT true FROM jobq_internal.job WHERE id = r.job_id)"
+				  " OR (SELECT true FROM jobq_internal.dead_letter WHERE id = r.job_id)"
+				  " THEN $1 + interval '24 h'"
+				  " ELSE (SELECT greatest(h.expiry, $1 + interval '1 h')"
+				  " FROM jobq_internal.history h WHERE h.id = r.job_id LIMIT 1) END",
+				  ""),
+			  .expected = SPI_OK_SELECT,
+			  .nargs = 2,
+			  .argtypes = {TIMESTAMPTZOID, INT4OID}},
+	.next_expiry = {.sql =
+						"SELECT check_at FROM jobq_internal.job_command ORDER BY check_at LIMIT 1",
+					.expected = SPI_OK_SELECT}};
+
 /* Delete up to MAX_ROWS_PER_XACT expired rows, and schedule the task's next run. */
 static void
 delete_expired_batch(TaskContext *task, CleanupStatements *statements)
@@ -209,6 +226,17 @@ delete_outcomes(TaskContext *task)
 	else
 		delete_expired_batch(task, &outcome_cleanup);
 }
+
+static void
+delete_commands(TaskContext *task)
+{
+	delete_expired_batch(task, &command_cleanup);
+	shmem_request_task(task->db, TASK_DROP_COMMAND_QUEUES, DT_NOBEGIN);
+}
+
+const SchedulerTask delete_unused_commands = {.name = "delete unused commands",
+											  .run = delete_commands,
+											  .delay_usecs = DELETE_DELAY_USECS};
 
 const SchedulerTask delete_expired_once_records = {.name = "delete expired once records",
 												   .run = delete_once_records,

@@ -6,7 +6,7 @@
  * This task stores each queue's executor limit in its shared memory slot. The limit is 0 if the
  * queue is paused, has no handlers or has an unconfirmed handler, or if handlers are stopped for
  * the whole database. The launcher then starts executors as needed (see
- * background/launch_executors.c).
+ * background/launch_executors.c). A command queue has its own limit, which works the same way.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,10 +25,12 @@ static void
 publish_executor_limits(TaskContext *task)
 {
 	static SpiStatement statement = {
-		.sql = "SELECT q.id, least(sum(h.concurrency), 1024)::int"
+		.sql = "SELECT q.id, CASE WHEN q.paused OR NOT bool_and(h.confirmed)"
+			   " OR EXISTS (SELECT FROM jobq_internal.handlers_stopped) THEN 0"
+			   " ELSE least(sum(h.concurrency), 1024,"
+			   " CASE WHEN q.commands IS NOT NULL THEN q.concurrency END) END::int"
 			   " FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id"
-			   " WHERE NOT q.paused AND NOT EXISTS (SELECT FROM jobq_internal.handlers_stopped)"
-			   " GROUP BY q.id HAVING bool_and(h.confirmed)",
+			   " GROUP BY q.id",
 		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	int32 *ids;
@@ -48,7 +50,7 @@ publish_executor_limits(TaskContext *task)
 	}
 	spi_end(&scope);
 
-	/* Looking up a queue allocates its slot as a side effect, if it has none yet. */
+	/* Looking up a queue allocates its slot if it has none yet, and publishes a command's role. */
 	for (int i = 0; i < n; i++)
 		(void) queue_by_id(ids[i]);
 	for (int q = 0; q < jobq_max_queues; q++)
@@ -61,14 +63,15 @@ publish_executor_limits(TaskContext *task)
 		for (int i = 0; i < n; i++)
 			if (ids[i] == slot->queue_id)
 				limit = limits[i];
-		pg_atomic_write_u32(&slot->max_executors, limit);
+		pg_atomic_write_u32(slot->commands.kind ? &slot->max_commands : &slot->max_executors,
+							limit);
 	}
 }
 
 static void
 read_handlers_run(TaskContext *task)
 {
-	if (jobq_max_executors == 0 || !task_begin_xact(task))
+	if (!task_begin_xact(task))
 		return;
 	publish_executor_limits(task);
 	task_commit_xact(task);

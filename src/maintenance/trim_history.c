@@ -363,9 +363,17 @@ trim_daily(DbSlot *db)
 	stage = STAGE_DEAD_LETTERS;
 }
 
-/* Keep any dead job that is blocking its group, because unblock_group() may still need it. */
-#define NOT_BLOCKING_GROUP \
-	"id NOT IN (SELECT h.dead_job FROM jobq_internal.blocked_group h WHERE h.dead_job IS NOT NULL)"
+/*
+ * Selects the queue's dead jobs that keep_dead applies to. We keep one that is blocking its group,
+ * because unblock_group() may still need it, and a scheduled command's latest, which may be the
+ * only evidence of why it no longer works.
+ */
+#define MAY_EXPIRE(queue_id)                                                             \
+	"id NOT IN (SELECT h.dead_job FROM jobq_internal.blocked_group h"                    \
+	" WHERE h.dead_job IS NOT NULL)"                                                     \
+	" AND id IS DISTINCT FROM (SELECT l.id FROM jobq_internal.dead_letter l"             \
+	" WHERE l.queue_id = (SELECT c.id FROM jobq_internal.queue c WHERE c.id = " queue_id \
+	" AND c.commands = 's') ORDER BY l.died DESC LIMIT 1)"
 
 typedef struct DeadLetterRetention
 {
@@ -380,8 +388,9 @@ list_queues_with_dead_jobs(DeadLetterRetention **queues)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT q.id, q.keep_dead, (SELECT d.died FROM jobq_internal.dead_letter d"
-			   " WHERE d.queue_id = q.id AND " NOT_BLOCKING_GROUP " ORDER BY d.died LIMIT 1)"
-			   " FROM jobq_internal.queue q WHERE q.keep_dead IS NOT NULL",
+			   " WHERE d.queue_id = q.id AND " MAY_EXPIRE(
+				   "q.id") " ORDER BY d.died LIMIT 1)"
+						   " FROM jobq_internal.queue q WHERE q.keep_dead IS NOT NULL",
 		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	int n;
@@ -416,9 +425,9 @@ trim_dead_letters(void)
 	static SpiStatement delete_dead = {
 		.sql = "DELETE FROM jobq_internal.dead_letter"
 			   " WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq_internal.dead_letter"
-			   " WHERE queue_id = $3 AND died < $1 AND died >= $2 AND " NOT_BLOCKING_GROUP
-			   " ORDER BY died LIMIT 1000 FOR UPDATE SKIP LOCKED))"
-			   " RETURNING died, id",
+			   " WHERE queue_id = $3 AND died < $1 AND died >= $2 AND " MAY_EXPIRE(
+				   "$3") " ORDER BY died LIMIT 1000 FOR UPDATE SKIP LOCKED))"
+						 " RETURNING died, id",
 		.expected = SPI_OK_DELETE_RETURNING,
 		.nargs = 3,
 		.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID, INT4OID}};

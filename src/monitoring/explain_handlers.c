@@ -46,7 +46,7 @@ get_handler_error(const HandlerInfo *handler)
 void
 explain_handler(ReasonList *list, const QueueInfo *queue, const HandlerInfo *handler)
 {
-	ErrorData *error = handler->confirmed ? get_handler_error(handler) : NULL;
+	ErrorData *error = handler->confirmed && !queue->commands ? get_handler_error(handler) : NULL;
 	Reason *reason;
 
 	if (error == NULL)

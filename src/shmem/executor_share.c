@@ -264,6 +264,7 @@ preempt_executor(ExecutorSlot *victim, TimestampTz now, TimestampTz interrupt_at
 {
 	Assert(victim->queue_id != 0);
 
+	victim->preempted = true;
 	executor_slot_request_exit(victim, interrupt_at);
 	executor_slot_force_wake(victim);
 	for (int q = 0; q < jobq_max_queues; q++)

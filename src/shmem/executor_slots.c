@@ -45,6 +45,8 @@ clear_slot(ExecutorSlot *e)
 	e->handler_id = 0;
 	e->job_id = 0;
 	e->cancel_requested = false;
+	e->preempted = false;
+	e->commands = COMMANDS_NONE;
 	e->progress_job_id = 0;
 	pg_atomic_write_u32(&e->idle, 0);
 }
@@ -183,7 +185,7 @@ executor_slot_get_progress(int64 job_id, int64 token)
 	bool found = false;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	for (int i = 0; i < jobq_max_executors && !found; i++)
+	for (int i = 0; i < NUM_EXECUTOR_SLOTS && !found; i++)
 	{
 		ExecutorSlot *e = &jobq_executors[i];
 
@@ -196,17 +198,11 @@ executor_slot_get_progress(int64 job_id, int64 token)
 	return found ? value : NULL;
 }
 
-/* Is this process an executor? */
-bool
-executor_slot_am_executor(void)
+/* Return our own slot, or NULL if this process runs neither handlers nor commands. */
+const ExecutorSlot *
+executor_slot_mine(void)
 {
-	bool found = false;
-
-	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	for (int i = 0; i < jobq_max_executors && !found; i++)
-		found = jobq_executors[i].pid == MyProcPid;
-	LWLockRelease(&jobq_shared->executor_lock);
-	return found;
+	return my_slot;
 }
 
 /* Count the executors assigned to a queue. */
@@ -216,7 +212,7 @@ executor_slot_count_for_queue(Oid db_oid, int32 queue_id)
 	int n = 0;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	for (int i = 0; i < jobq_max_executors; i++)
+	for (int i = 0; i < NUM_EXECUTOR_SLOTS; i++)
 		n += jobq_executors[i].db_oid == db_oid && jobq_executors[i].queue_id == queue_id;
 	LWLockRelease(&jobq_shared->executor_lock);
 	return n;
@@ -311,7 +307,7 @@ void
 executor_slot_cancel_job(Oid db_oid, int64 job_id)
 {
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	for (int i = 0; i < jobq_max_executors; i++)
+	for (int i = 0; i < NUM_EXECUTOR_SLOTS; i++)
 		if (jobq_executors[i].db_oid == db_oid && jobq_executors[i].job_id == job_id)
 			jobq_executors[i].cancel_requested = true;
 	LWLockRelease(&jobq_shared->executor_lock);
@@ -322,7 +318,7 @@ void
 executor_slot_cancel_queue(Oid db_oid, int32 queue_id)
 {
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	for (int i = 0; i < jobq_max_executors; i++)
+	for (int i = 0; i < NUM_EXECUTOR_SLOTS; i++)
 	{
 		ExecutorSlot *e = &jobq_executors[i];
 
@@ -339,7 +335,7 @@ executor_slot_key_is_live(int64 key)
 	bool found = false;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	for (int i = 0; i < jobq_max_executors && !found; i++)
+	for (int i = 0; i < NUM_EXECUTOR_SLOTS && !found; i++)
 		found = OidIsValid(jobq_executors[i].db_oid) && jobq_executors[i].liveness_key == key;
 	LWLockRelease(&jobq_shared->executor_lock);
 	return found;
@@ -437,7 +433,7 @@ executor_slot_request_exit_all(Oid db_oid, TimestampTz interrupt_at)
 	int n = 0;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	for (int i = 0; i < jobq_max_executors; i++)
+	for (int i = 0; i < NUM_EXECUTOR_SLOTS; i++)
 	{
 		ExecutorSlot *e = &jobq_executors[i];
 

@@ -2,6 +2,7 @@
 #ifndef JOBQ_EXECUTOR_SLOTS_H
 #define JOBQ_EXECUTOR_SLOTS_H
 
+#include "shmem/command_slots.h"
 #include "shmem/shmem.h"
 
 /* Format of an executor's worker name. The argument is its PID. */
@@ -37,7 +38,7 @@ extern void executor_slot_begin_job(int slot, int64 job_id);
 /* Callable from any process */
 extern void executor_slot_set_progress(int64 job_id, int64 token, const struct varlena *value);
 extern struct varlena *executor_slot_get_progress(int64 job_id, int64 token);
-extern bool executor_slot_am_executor(void);
+extern const ExecutorSlot *executor_slot_mine(void);
 extern int executor_slot_pid(int slot);
 extern int executor_slot_count_for_queue(Oid db_oid, int32 queue_id);
 extern void executor_slot_cancel_job(Oid db_oid, int64 job_id);
@@ -90,6 +91,8 @@ executor_slot_wake(DbSlot *db, QueueSlot *queue, int n)
 {
 	if (pg_atomic_read_u32(&queue->max_executors) > 0)
 		executor_slot_wake_or_launch(db, queue, n);
+	else if (unlikely(pg_atomic_read_u32(&queue->max_commands) > 0))
+		command_slot_wake(queue);
 }
 
 #endif

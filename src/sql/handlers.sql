@@ -36,13 +36,15 @@ has handlers for other job names.';
 CREATE FUNCTION jobq.stop_handlers(timeout interval DEFAULT '30 s')
 	RETURNS int LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_stop_handlers';
 COMMENT ON FUNCTION jobq.stop_handlers IS
-'Stops all in-database handlers in this database until you call start_handlers(), even across server
-restarts. External workers are not affected. Returns the number of executor processes still running.
+'Stops all in-database handlers and SQL commands in this database until you call start_handlers(),
+even across server restarts. External workers are not affected. Returns the number of processes
+still running.
 
 Running jobs get a grace period of `timeout` (0 to 30 days), after which they are interrupted and
-requeued without using an attempt. The call takes effect immediately, without waiting for COMMIT.
+requeued without using an attempt. A command fails instead if it has committed part of its work, or
+was given `max_attempts => 1`. The call takes effect immediately, without waiting for COMMIT.
 
-Errors: 0A000 if called from an in-database handler.';
+Errors: 0A000 if called from an in-database handler or a command.';
 
 CREATE FUNCTION jobq.start_handlers()
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_start_handlers';
@@ -61,7 +63,7 @@ CREATE VIEW jobq.handlers WITH (security_barrier) AS
 						= replace(h.handler, '"', ''))
 			AND EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = h.role::text) AS usable
 	FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
-	WHERE jobq_internal.may_read(q.id);
+	WHERE q.commands IS NULL AND jobq_internal.may_read(q.id);
 COMMENT ON VIEW jobq.handlers IS
 'Lists in-database handlers with the arguments passed to set_handler(). Each function runs with the
 `role` and search_path shown.';
@@ -96,11 +98,19 @@ COMMENT ON VIEW jobq_internal.used_function IS
 
 CREATE VIEW jobq_internal.unconfirmed_handler AS
 SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
-	format('Handlers for queue "%s" cannot run because %s is not confirmed for role "%s". '
-		'Review the function, then call set_handler() as the role that should run it, with the '
-		'name, concurrency, timeout and search_path shown in jobq.handlers.',
+	format(CASE q.commands
+		WHEN 's' THEN 'The command of queue "%1$s" cannot run because it is not confirmed for role '
+			'"%3$s". Review it in jobq.schedules, then call schedule_sql() as that role.'
+		WHEN 'o' THEN 'The commands in queue "%1$s" cannot run because they were not written by '
+			'today''s role "%3$s". Review them in jobq.commands, pass those that should run to '
+			'enqueue_sql(), and cancel the originals.'
+		ELSE 'Handlers for queue "%s" cannot run because %s is not confirmed for role "%s". '
+			'Review the function, then call set_handler() as the role that should run it, with the '
+			'name, concurrency, timeout and search_path shown in jobq.handlers.' END,
 		q.name, h.handler, h.role) AS message
 FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
-WHERE NOT h.confirmed;
+WHERE NOT h.confirmed AND (q.commands IS DISTINCT FROM 'o' OR EXISTS (
+	SELECT FROM jobq_internal.job_command c JOIN jobq_internal.job j ON j.id = c.job_id
+	WHERE c.queue_id = q.id));
 COMMENT ON VIEW jobq_internal.unconfirmed_handler IS
 'Internal: handlers that need confirmation before they can run. Used by problems() and adopt().';

@@ -252,7 +252,8 @@ SELECT q.name AS queue,
 	CASE WHEN jobq_internal.may_see(q.id) THEN p.reason END AS pause_reason,
 	(SELECT max(w.until) FROM jobq_internal.cool_down w
 		WHERE w.queue_id = q.id AND w.group_key = '' AND w.until > jobq.clock())
-		AS cool_down_ends_at
+		AS cool_down_ends_at,
+	q.commands IS NOT NULL AS runs_commands
 FROM jobq_internal.queue q
 	LEFT JOIN jobq_internal.queue_counts(q.id) c ON true
 	LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue
@@ -300,6 +301,8 @@ COMMENT ON COLUMN jobq.queues.paused_at IS
 COMMENT ON COLUMN jobq.queues.paused_by IS
 'Role that paused the queue. For the user of a mounted dashboard, it is `"ada" via role app`.';
 COMMENT ON COLUMN jobq.queues.pause_reason IS 'Reason passed to pause_queue(), if any.';
+COMMENT ON COLUMN jobq.queues.runs_commands IS
+'True for a queue that schedule_sql() or enqueue_sql() has created. Its jobs run as `owner`.';
 COMMENT ON COLUMN jobq.queues.cool_down_ends_at IS
 'When the current cool_down() expires, or NULL if there is none.';
 

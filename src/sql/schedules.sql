@@ -37,13 +37,16 @@ next run time unless `cron` or `timezone` changes.
 
 Errors: 22023 if the expression, time zone or a policy is invalid, or a one-time schedule is in the
 past; JQ004 if the payload is too large; 42501 if the name belongs to a schedule you cannot
-change.';
+change; 42710 if schedule_sql() has used it.';
 
 CREATE FUNCTION jobq.unschedule(name text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unschedule';
 COMMENT ON FUNCTION jobq.unschedule IS
 'Deletes a schedule and its run history, but not the jobs it already enqueued. Returns false if the
 schedule does not exist, or you have no privilege on its queue.
+
+For a schedule from schedule_sql(), it cancels the runs that haven''t started, and lets one that has
+finish. The command''s queue is then dropped, with all of its jobs.
 
 Errors: 42501 if you have a privilege on its queue, but not `manage`.';
 
@@ -93,7 +96,9 @@ SELECT DISTINCT ON (o.job_id) o.job_id AS negated_id, o.queue_id, o.ended,
 	o.revived IS NOT NULL AS dismissed,
 	CASE WHEN j.id IS NULL THEN CASE o.state WHEN 'c' THEN 'completed' WHEN 'x' THEN 'cancelled'
 		WHEN 'e' THEN 'expired' WHEN 'd' THEN 'dead' ELSE 'deleted' END END AS state,
-	CASE WHEN j.id IS NULL THEN o.error END AS error
+	CASE WHEN j.id IS NULL THEN o.error END AS error,
+	CASE WHEN j.id IS NULL THEN o.started END AS started,
+	CASE WHEN j.id IS NULL THEN o.stopped - o.started END AS duration
 FROM jobq_internal.outcome o LEFT JOIN jobq_internal.job j ON j.id = -o.job_id
 WHERE jobq_internal.may_read(o.queue_id)
 ORDER BY o.job_id, o.state = 'c' DESC, o.ended DESC, o.state = 'd';
@@ -157,7 +162,14 @@ SELECT s.name,
 	CASE WHEN jobq_internal.may_read(s.queue_id) THEN nullif(s.options -> 'headers', 'null') END
 		AS headers,
 	s.jitter,
-	(s.options ->> 'cost')::int AS cost
+	(s.options ->> 'cost')::int AS cost,
+	(SELECT h.command FROM jobq_internal.handler h
+		WHERE h.queue_id = s.queue_id AND h.name = '*' AND jobq_internal.may_read(s.queue_id))
+		AS command,
+	(SELECT h.search_path FROM jobq_internal.handler h
+		WHERE h.queue_id = s.queue_id AND h.name = '*' AND h.command IS NOT NULL) AS search_path,
+	(SELECT h.defined_by FROM jobq_internal.handler h
+		WHERE h.queue_id = s.queue_id AND h.name = '*') AS defined_by
 FROM jobq_internal.readable_schedule s;
 COMMENT ON VIEW jobq.schedules IS
 'Lists schedules with their next run time and latest outcome. `owner` is the role that defined the
@@ -171,6 +183,10 @@ COMMENT ON COLUMN jobq.schedules.state IS
 - disabled: Paused or not enabled.
 - finished: A one-time schedule whose time has passed.
 - broken: The time zone or expression is no longer valid. See last_error.';
+COMMENT ON COLUMN jobq.schedules.command IS
+'The SQL that was passed to schedule_sql(), or NULL. It runs as `owner`.';
+COMMENT ON COLUMN jobq.schedules.search_path IS 'The schemas that the command searches.';
+COMMENT ON COLUMN jobq.schedules.defined_by IS 'Session user that last changed the command.';
 COMMENT ON COLUMN jobq.schedules.paused IS 'True if paused with pause_schedule().';
 COMMENT ON COLUMN jobq.schedules.last_run_at IS
 'Most recent run time processed, regardless of outcome.';
@@ -190,7 +206,14 @@ SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at,
 	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
 		(SELECT j.state FROM jobq.job(r.job_id) j)) AS job_state,
 	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error,
-	r.queue
+	r.queue,
+	coalesce((SELECT o.started FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
+		(SELECT j.started_at FROM jobq.job(r.job_id) j)) AS started_at,
+	coalesce((SELECT o.duration FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
+		(SELECT j.finished_at - j.started_at FROM jobq.job(r.job_id) j)) AS duration,
+	(SELECT j.result FROM jobq.job(r.job_id) j) AS result,
+	(SELECT c.warning FROM jobq.commands c WHERE c.job_id = r.job_id) AS warning,
+	(SELECT c.command FROM jobq.commands c WHERE c.job_id = r.job_id) AS command
 FROM jobq_internal.readable_run r;
 COMMENT ON VIEW jobq.schedule_runs IS 'Lists each schedule''s latest 100 runs and their outcomes.';
 COMMENT ON COLUMN jobq.schedule_runs.scheduled_at IS 'When the run was due.';
@@ -208,6 +231,15 @@ COMMENT ON COLUMN jobq.schedule_runs.job_state IS
 available after the job''s retention period. NULL if the run has no job.';
 COMMENT ON COLUMN jobq.schedule_runs.job_error IS
 'Error message if the job died. NULL once the dead job has been deleted.';
+COMMENT ON COLUMN jobq.schedule_runs.started_at IS 'When the job''s latest attempt started.';
+COMMENT ON COLUMN jobq.schedule_runs.duration IS
+'How long that attempt took, once the job has ended.';
+COMMENT ON COLUMN jobq.schedule_runs.result IS
+'The job''s result, for as long as its queue keeps the job. For a SQL command, it is the last
+command tag.';
+COMMENT ON COLUMN jobq.schedule_runs.warning IS
+'The first WARNING that a SQL command raised, such as for a table that `VACUUM` skipped.';
+COMMENT ON COLUMN jobq.schedule_runs.command IS 'The SQL command that ran, if the run has started.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS
 'The error for a failed run, the unfinished job for a skipped run, or the start of the gap for
 missed runs. For a manual pause, resume or run, the role that made the call.';

@@ -82,7 +82,22 @@ enum
 	Anum_outcome_result,
 	Anum_outcome_error,
 	Anum_outcome_revived,
-	Natts_outcome = Anum_outcome_revived
+	Anum_outcome_started,
+	Anum_outcome_stopped,
+	Natts_outcome = Anum_outcome_stopped
+};
+enum
+{
+	Anum_job_command_job_id = 1,
+	Anum_job_command_check_at,
+	Anum_job_command_queue_id,
+	Anum_job_command_warnings,
+	Anum_job_command_role,
+	Anum_job_command_defined_by,
+	Anum_job_command_search_path,
+	Anum_job_command_command,
+	Anum_job_command_warning,
+	Natts_job_command = Anum_job_command_warning
 };
 enum
 {
@@ -402,7 +417,8 @@ enum
 	INDEX_MEMBER_JOB,
 	INDEX_OUTCOME_JOB = 0,
 	INDEX_OUTCOME_CHECK_AT,
-	INDEX_OUTCOME_BAD_RUN
+	INDEX_OUTCOME_BAD_RUN,
+	INDEX_JOB_COMMAND_PKEY = 0
 };
 
 #endif

@@ -23,7 +23,6 @@
 #include "utils/fmgrprotos.h"
 #include "utils/numeric.h"
 
-#include "base/clock.h"
 #include "base/json_size.h"
 #include "store/store_entry_scan.h"
 #include "store/store_log.h"
@@ -183,7 +182,8 @@ entry_to_jsonb(const LogEntry *entry, Jsonb *lines)
  * The caller must have locked the job's row, so that line numbers follow commit order.
  */
 void
-store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lines, int64 max_bytes)
+store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lines, TimestampTz at,
+				 int64 max_bytes)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_get_snapshot();
@@ -195,7 +195,7 @@ store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lin
 	{
 		entry.last_line += JB_ROOT_COUNT(lines);
 		entry.attempt = attempt;
-		entry.logged_at = clock_now();
+		entry.logged_at = at;
 		entry.seq = Max(entry.seq, seq);
 		entry.bytes = ENTRY_OVERHEAD_BYTES + json_size(lines);
 		entry.retained_bytes += entry.bytes;

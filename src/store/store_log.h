@@ -33,7 +33,7 @@ typedef struct LogEntry
 typedef bool (*LogEntryCallback)(const LogEntry *entry, void *arg);
 
 extern void store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lines,
-							 int64 max_bytes);
+							 TimestampTz at, int64 max_bytes);
 extern void store_log_read_live(Snapshot snapshot, int64 job_id, int64 after_line,
 								LogEntryCallback callback, void *arg);
 extern void store_log_read_finished(Jsonb *log, int64 after_line, LogEntryCallback callback,

@@ -206,6 +206,11 @@ store_outcome_insert(StoreTable *outcome, const OutcomeRow *row)
 	set_nullable_varlena(slot, Anum_outcome_error, row->error);
 	if (row->revived != 0)
 		slot_set(slot, Anum_outcome_revived, Int64GetDatum(row->revived));
+	if (row->started != 0)
+	{
+		slot_set(slot, Anum_outcome_started, TimestampTzGetDatum(row->started));
+		slot_set(slot, Anum_outcome_stopped, TimestampTzGetDatum(row->stopped));
+	}
 	store_insert(outcome, &slot, 1);
 }
 

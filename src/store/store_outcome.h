@@ -20,6 +20,9 @@ typedef struct OutcomeRow
 	const Jsonb *result;
 	const text *error;
 	int64 revived; /* set by outcome_record_revival(), otherwise 0 */
+	/* For a schedule's run, when its last attempt began and ended. 0 if it wasn't running. */
+	TimestampTz started;
+	TimestampTz stopped;
 } OutcomeRow;
 
 /* The boolean columns of jobq_internal.member. */

@@ -3,7 +3,7 @@
  * erase.c
  *		Erasing a deleted job's data from other tables (rule 20 of the specification).
  *
- * Two kinds of content outlive a job's row: its signals in jobq_internal.step, and copies of its
+ * Three kinds of content outlive a job's row: its signals, its SQL command, and copies of its
  * result or error in jobq_internal.outcome. Code that deletes jobs calls erase_add_job() for each
  * one, and erase_flush_jobs() before it returns. Batching avoids reopening the tables for every
  * job, and lets us skip empty tables.
@@ -27,6 +27,7 @@
 #include "jobs/workflows/outcome.h"
 #include "store/job_outcome.h"
 #include "store/store.h"
+#include "store/store_command.h"
 #include "store/store_entry_scan.h"
 #include "store/store_finished.h"
 #include "store/store_outcome.h"
@@ -74,6 +75,14 @@ erase_signals(StoreTable *step, Snapshot snapshot)
 			(void) store_try_delete(step, &scan.slot->tts_tid, snapshot);
 		store_scan_end(&scan);
 	}
+}
+
+/* Delete the SQL commands of all jobs in jobs_to_erase. */
+static void
+erase_commands(StoreTable *job_command, Snapshot snapshot)
+{
+	for (int i = 0; i < jobs_to_erase.nitems; i++)
+		store_command_delete(job_command, snapshot, ERASE_JOB_ID(i), false);
 }
 
 /* Is the job live, or dead and therefore eligible for redrive? */
@@ -223,6 +232,7 @@ erase_flush_jobs(void)
 	oldcontext = MemoryContextSwitchTo(context);
 	CommandCounterIncrement();
 	erase_from_table(TABLE_STEP, erase_signals);
+	erase_from_table(TABLE_JOB_COMMAND, erase_commands);
 	erase_from_table(TABLE_OUTCOME, erase_outcomes);
 	CommandCounterIncrement();
 	MemoryContextSwitchTo(oldcontext);

@@ -181,19 +181,28 @@ save_schedule_run_outcome(TupleTableSlot *job, int headers_column, OutcomeRow ro
 void
 outcome_record_dismissal(TupleTableSlot *dead)
 {
+	bool never_started;
+	Datum started = slot_datum(dead, Anum_dead_letter_started, &never_started);
+
 	save_schedule_run_outcome(
 		dead, Anum_dead_letter_headers,
 		(OutcomeRow) {.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
 					  .queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)),
 					  .outcome = OUTCOME_DEAD,
 					  .error = slot_text(dead, Anum_dead_letter_last_error),
-					  .revived = 1});
+					  .revived = 1,
+					  .started = never_started ? 0 : DatumGetTimestampTz(started),
+					  .stopped = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died))});
 }
 
-/* Record a finished job's outcome for its dependents. result and error may be NULL. */
+/*
+ * Record a finished job's outcome for its dependents and its schedule. started is when its last
+ * attempt began, or 0 if it wasn't running. result and error may be NULL.
+ */
 void
-outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz now,
-							JobOutcome outcome, const Jsonb *result, const text *error)
+outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz started,
+							TimestampTz now, JobOutcome outcome, const Jsonb *result,
+							const text *error)
 {
 	DependencyAction *action =
 		dependency_record_finished(queue, DatumGetInt64(slot_value(job, Anum_job_id)), outcome);
@@ -205,10 +214,13 @@ outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz n
 	action->short_retention =
 		queue->keep_completed < OUTCOME_RETENTION_USECS || outcome == OUTCOME_DEAD;
 	action->finished_at = now;
-	save_schedule_run_outcome(
-		job, Anum_job_headers,
-		(OutcomeRow) {
-			.job_id = action->job_id, .queue_id = queue->id, .outcome = outcome, .error = error});
+	save_schedule_run_outcome(job, Anum_job_headers,
+							  (OutcomeRow) {.job_id = action->job_id,
+											.queue_id = queue->id,
+											.outcome = outcome,
+											.error = error,
+											.started = started,
+											.stopped = now});
 	/*
 	 * Always save a batch member's outcome. Also save the outcome if the job was previously dead,
 	 * because an older outcome row may still show the job as dead.

@@ -51,8 +51,9 @@ job_has_header(TupleTableSlot *job, int headers_column, const char *name)
 
 extern TimestampTz outcome_schedule_cleanup(TaskId task);
 extern void outcome_record_dismissal(TupleTableSlot *dead);
-extern void outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz now,
-										JobOutcome outcome, const Jsonb *result, const text *error);
+extern void outcome_record_finished_job(QueueInfo *queue, TupleTableSlot *job, TimestampTz started,
+										TimestampTz now, JobOutcome outcome, const Jsonb *result,
+										const text *error);
 extern void outcome_record_deletion(QueueInfo *queue, int64 job_id, bool was_dead);
 extern void outcome_update_error(TupleTableSlot *dead, const text *error);
 extern TimestampTz outcome_retain_until(DbSlot *db);

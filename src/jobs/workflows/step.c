@@ -384,12 +384,14 @@ step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
 
 /* Append lines to a job's log; see store_log_append(). Returns false if the job has finished. */
 bool
-step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines, int64 seq)
+step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines, int64 seq,
+			   TimestampTz at)
 {
 	steps_mark_in_use(queue);
 	if (!wait_and_lock_job(lease, position, LEASE_NO_KEY_UPDATE, true, NULL))
 		return false;
 	store_log_append(lease->job_ids[position], lease->token, lease->attempts[position], seq, lines,
+					 at,
 					 Min((int64) queue->max_payload_bytes * LOG_PAYLOAD_MULTIPLIER, LOG_MAX_BYTES));
 	return true;
 }

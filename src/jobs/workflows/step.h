@@ -35,7 +35,7 @@ extern bool step_write_progress(QueueInfo *queue, const Lease *lease, int positi
 extern void step_flush_deferred_progress(void);
 extern bool step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost);
 extern bool step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines,
-						   int64 seq);
+						   int64 seq, TimestampTz at);
 extern StepWriteResult step_write(QueueInfo *queue, const Lease *lease, int position, text *name,
 								  const Jsonb *result, bool replace);
 extern bool step_lock_job(const Lease *lease, int position, LeaseLockMode lock);

@@ -38,6 +38,833 @@ BEGIN
 END
 $$;
 
+ALTER TABLE jobq_internal.queue ADD commands "char";
+ALTER TABLE jobq_internal.handler ADD command text, ADD defined_by text, ADD first_job bigint;
+ALTER TABLE jobq_internal.outcome ADD started timestamptz, ADD stopped timestamptz;
+
+CREATE TABLE jobq_internal.job_command (
+	job_id      bigint PRIMARY KEY,
+	check_at    timestamptz NOT NULL,
+	queue_id    int NOT NULL,
+	warnings    int NOT NULL,
+	role        jobq_internal.role NOT NULL,
+	defined_by  text NOT NULL,
+	search_path text NOT NULL,
+	command     text NOT NULL,
+	warning     text
+);
+CREATE INDEX job_command_check_at ON jobq_internal.job_command (check_at);
+CREATE INDEX job_command_queue ON jobq_internal.job_command (queue_id, warnings);
+SELECT pg_extension_config_dump('jobq_internal.job_command', '');
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq_internal.job_command');
+CREATE TRIGGER write_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE
+	ON jobq_internal.job_command FOR EACH STATEMENT EXECUTE FUNCTION jobq_internal.write_guard();
+ALTER TABLE jobq_internal.job_command ENABLE ALWAYS TRIGGER write_guard;
+
+COMMENT ON TABLE jobq_internal.queue IS
+'Queues and their settings. Change them with alter_queue(). All sessions reload them after a
+change. commands is s for the queue of a schedule_sql() command, and o for a role''s enqueue_sql()
+commands. They run as the owner.';
+
+COMMENT ON TABLE jobq_internal.outcome IS
+'Job outcomes, kept for an hour and then for as long as jobq_internal.member or
+jobq_internal.schedule_run references them. A job can have several rows, for example after a
+redrive. A completion takes precedence, and otherwise the latest row does.
+- check_at: -infinity for a late-committing row until the scheduler has seen it.
+- state: c completed, x cancelled, e expired, d dead, r deleted.
+- result, error: Cleared once the job is deleted and has no live or dead dependent.
+- revived: When a dead job was redriven or completed, as a number from the job ID sequence. Set if
+  some dependents had not been updated yet, an open transaction might have added dependents, or a
+  cancellation was in progress. Older rows in jobq_internal.dependency and jobq_internal.unresolved
+  still treat the job as dead.
+
+A schedule run''s row uses the negated ID, with revived set to 1 if a user cancelled or deleted the
+dead job, or once the scheduler has seen that a later run of the schedule supersedes it.
+Only such a row has started and stopped, which bound the job''s last attempt.';
+
+COMMENT ON TABLE jobq_internal.failure IS
+'Failed attempts of unfinished jobs. They move to the history or dead_letter row when the job
+finishes.
+- attempt: 0 or negative for attempts before a redrive.
+- token: Set for an expired lease, whose worker can still finish the job until it is dequeued again.
+- is_free: The failure did not use an attempt. It was a crash, or a conflict in a SQL command.
+- retry_at: When the backoff after this failure ends. A job that is delayed until any other time was
+  snoozed or rescheduled. NULL for attempts before a redrive.';
+
+COMMENT ON TABLE jobq_internal.handler IS
+'In-database handlers, per queue and job name. * matches unnamed jobs and jobs with no handler of
+their own. After a restore or ownership change, confirmed is false and the queue''s handlers do not
+run until set_handler() or schedule_sql() confirms the role.
+
+A command queue has one row, whose handler is empty. For a scheduled command, it holds the text, the
+session user that defined it, and the lowest ID of a job that this role can have supplied.';
+
+COMMENT ON TABLE jobq_internal.job_command IS
+'The SQL command of each enqueue_sql() job, and the one that each scheduled run last started with.
+warnings counts the WARNINGs of the latest attempt, and warning is the first. At check_at, the
+scheduler deletes the row if its job is gone.';
+
+CREATE OR REPLACE VIEW jobq.queues WITH (security_barrier) AS
+SELECT q.name AS queue,
+	q.paused,
+	c.ready,
+	c.delayed,
+	c.suspended,
+	c.pending,
+	c.active,
+	c.dead,
+	date_trunc('second', jobq_internal.oldest_ready_age(q.id)) AS oldest_ready_age,
+	c.next_due AS next_due_at,
+	c.suspects,
+	c.enqueued_total,
+	c.completed_total,
+	c.failed_total,
+	c.retried_total,
+	c.dead_total,
+	c.cancelled_total,
+	c.expired_leases_total,
+	c.expired_total,
+	c.crashes_total,
+	CASE WHEN jobq_internal.may_see(d.id) THEN d.name END AS dead_letter_queue,
+	q.max_attempts,
+	q.lease,
+	q.timeout,
+	q.backoff,
+	q.backoff_base,
+	q.backoff_cap,
+	q.keep_completed,
+	q.keep_dead,
+	q.max_payload_bytes,
+	q.notify,
+	CASE WHEN q.group_concurrency IS NULL THEN q.on_retry ELSE 'pass' END AS on_retry,
+	CASE WHEN q.group_concurrency IS NULL THEN q.on_dead ELSE 'skip' END AS on_dead,
+	q.group_concurrency,
+	q.group_rate_limit,
+	q.group_rate_interval,
+	q.group_lease,
+	q.isolate_above,
+	q.events,
+	q.alert_dead,
+	q.alert_dead_interval,
+	q.concurrency,
+	q.rate_limit,
+	q.rate_interval,
+	q.rate_burst,
+	q.limit_name,
+	q.aging,
+	q.on_crash,
+	q.keep_payload,
+	q.owner::text,
+	q.created AS created_at,
+	c.exact,
+	c.totals_since AS totals_reset_at,
+	jobq_internal.queue_privileges(q.id) AS privileges,
+	p.since AS paused_at,
+	p.paused_by,
+	CASE WHEN jobq_internal.may_see(q.id) THEN p.reason END AS pause_reason,
+	(SELECT max(w.until) FROM jobq_internal.cool_down w
+		WHERE w.queue_id = q.id AND w.group_key = '' AND w.until > jobq.clock())
+		AS cool_down_ends_at,
+	q.commands IS NOT NULL AS runs_commands
+FROM jobq_internal.queue q
+	LEFT JOIN jobq_internal.queue_counts(q.id) c ON true
+	LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue
+	LEFT JOIN jobq_internal.pause p ON p.queue_id = q.id AND p.group_key = '' AND q.paused
+WHERE jobq_internal.may_see(q.id);
+
+COMMENT ON COLUMN jobq.queues.runs_commands IS
+'True for a queue that schedule_sql() or enqueue_sql() has created. Its jobs run as `owner`.';
+
+CREATE OR REPLACE VIEW jobq_internal.member_full AS
+SELECT m.batch, m.job_id, m.in_after,
+	coalesce(j.queue_id, o.queue_id) AS queue_id,
+	coalesce(j.enqueued_by, o.enqueued_by) AS enqueued_by,
+	coalesce(j.name, o.name) AS name,
+	CASE WHEN j.queue_id IS NOT NULL THEN 'waiting'
+		WHEN m.unknown THEN 'unknown'
+		WHEN o.state IS NULL AND jobq_internal.is_finishing(m.job_id) THEN 'waiting'
+		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
+			WHEN 'e' THEN 'expired' ELSE 'deleted' END END AS state,
+	o.result, o.error, o.ended, m.queue_id AS batch_queue_id
+FROM jobq_internal.member m
+	LEFT JOIN LATERAL (
+		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq_internal.job j
+		WHERE j.id = m.job_id AND m.unknown IS NULL
+		LIMIT 1) j ON true
+	LEFT JOIN LATERAL (
+		SELECT o.* FROM jobq_internal.outcome o
+		WHERE o.job_id = m.job_id AND j.queue_id IS NULL AND m.unknown IS NULL
+		ORDER BY o.state = 'c' DESC, o.result IS NULL, o.ended DESC, o.error IS NULL
+		LIMIT 1) o ON true;
+
+CREATE OR REPLACE VIEW jobq_internal.group_full AS
+SELECT q.id AS queue_id,
+	q.name AS queue,
+	g.id AS group_id,
+	g.group_key,
+	CASE
+		WHEN l.draining THEN 'migrating'
+		WHEN l.token IS NOT NULL THEN 'leased'
+		WHEN h.group_id IS NOT NULL THEN 'blocked'
+		WHEN cardinality(t.tokens) >= coalesce(s.concurrency, q.group_concurrency) THEN 'full'
+		WHEN t.tokens IS NOT NULL AND r.seq IS NULL AND d.group_id IS NULL THEN 'leased'
+		WHEN d.group_id IS NOT NULL THEN 'wait'
+		ELSE 'ready'
+	END AS state,
+	(SELECT coalesce(sum((SELECT count(*) FROM jobq_internal.job j
+		WHERE j.id = ANY (x.job_ids))), 0)
+		FROM jobq_internal.lease x WHERE x.token = ANY (t.tokens))::bigint AS leased_jobs,
+	l.worker,
+	l.token,
+	jobq_internal.lease_expiry(l.token, l.lease_until) AS lease_expires_at,
+	nullif(d.visible_at, '9999-01-01Z') AS wake_at,
+	nullif(concat_ws('; ',
+		CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
+			coalesce((SELECT x.reason FROM jobq_internal.dead_letter x WHERE x.id = h.dead_job),
+				'no longer in dead_letters')) END,
+		CASE WHEN s.paused OR h.reason = 'paused' THEN 'paused' END), '') AS blocked_reason,
+	coalesce(h.dead_job,
+		CASE WHEN l.token IS NOT NULL THEN (SELECT j.id FROM jobq_internal.job j
+			WHERE j.id = ANY (l.job_ids) ORDER BY array_position(l.job_ids, j.id) LIMIT 1) END,
+		(SELECT n.job_id FROM jobq_internal.group_backlog n WHERE n.group_id = g.id
+			ORDER BY n.group_seq, n.version DESC LIMIT 1)) AS head_job_id,
+	coalesce(h.since, l.started,
+		CASE WHEN d.group_id IS NOT NULL THEN (SELECT coalesce(n.since,
+				(SELECT j.created FROM jobq_internal.job j WHERE j.id = n.job_id))
+			FROM jobq_internal.group_backlog n
+			WHERE n.group_id = g.id
+			ORDER BY n.group_seq, n.version DESC LIMIT 1) END) AS wait_began_at,
+	r.priority::int AS priority,
+	r.seq AS turn,
+	coalesce(s.weight, 1) AS weight,
+	coalesce(s.lease,
+		(SELECT (SELECT j.group_lease FROM jobq_internal.job j WHERE j.id = n.job_id)
+			FROM jobq_internal.group_backlog n
+			WHERE n.group_id = g.id ORDER BY n.group_seq, n.version DESC LIMIT 1),
+		q.group_lease, q.lease) AS lease,
+	coalesce(s.rate_limit, q.group_rate_limit) AS rate_limit,
+	coalesce(s.rate_interval, q.group_rate_interval) AS rate_interval,
+	CASE WHEN q.group_concurrency IS NOT NULL
+		THEN coalesce(s.concurrency, q.group_concurrency) END AS concurrency,
+	coalesce(cardinality(t.tokens), 0) AS active
+FROM jobq_internal.queue q
+	JOIN jobq_internal.job_group g ON g.queue_id = q.id
+	LEFT JOIN LATERAL (SELECT r.priority, r.seq
+		FROM jobq_internal.ready r
+		WHERE r.job_id = g.id AND r.lane > 1
+		OFFSET 0) r ON true
+	LEFT JOIN LATERAL (SELECT h.group_id, h.reason, h.dead_job, h.since
+		FROM jobq_internal.blocked_group h
+		WHERE h.group_id = g.id
+		OFFSET 0) h ON true
+	LEFT JOIN LATERAL (SELECT d.group_id, d.visible_at
+		FROM jobq_internal.delayed d
+		WHERE d.job_id = g.id AND d.group_id = g.id
+		OFFSET 0) d ON true
+	LEFT JOIN LATERAL (SELECT s.*
+		FROM jobq_internal.group_setting s
+		WHERE s.queue_id = g.queue_id AND s.group_key = g.group_key
+		OFFSET 0) s ON true
+	LEFT JOIN LATERAL (SELECT ((SELECT jsonb_object_agg(x.group_id, x.tokens::text)
+			FROM (SELECT x.group_id, array_agg(x.token) AS tokens
+				FROM jobq_internal.live_lease x
+				WHERE x.group_id IS NOT NULL
+				GROUP BY x.group_id) x) ->> g.id::text)::bigint[] AS tokens
+		WHERE q.group_concurrency IS NOT NULL OR num_nonnulls(r.seq, h.group_id, d.group_id) = 0
+		OFFSET 0) t ON true
+	LEFT JOIN LATERAL (SELECT l.*
+		FROM jobq_internal.lease l
+		WHERE l.token = t.tokens[1] AND q.group_concurrency IS NULL
+		OFFSET 0) l ON true
+UNION ALL
+SELECT q.id, q.name, NULL::bigint, s.group_key, 'idle', 0::bigint, NULL, NULL::bigint,
+	NULL::timestamptz, NULL::timestamptz, CASE WHEN s.paused THEN 'paused' END, NULL::bigint,
+	NULL::timestamptz, NULL::int, NULL::bigint, coalesce(s.weight, 1),
+	coalesce(s.lease, q.group_lease, q.lease), coalesce(s.rate_limit, q.group_rate_limit),
+	coalesce(s.rate_interval, q.group_rate_interval),
+	CASE WHEN q.group_concurrency IS NOT NULL
+		THEN coalesce(s.concurrency, q.group_concurrency) END,
+	0
+FROM jobq_internal.queue q
+	JOIN jobq_internal.group_setting s ON s.queue_id = q.id
+WHERE NOT EXISTS (SELECT FROM jobq_internal.job_group g
+	WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key);
+
+CREATE OR REPLACE VIEW jobq.biggest_groups WITH (security_barrier) AS
+SELECT q.name AS queue, d.*
+FROM jobq_internal.queue q
+	CROSS JOIN LATERAL (
+		SELECT array_agg(c.group_key) AS keys
+		FROM (
+			SELECT c.group_key
+			FROM (
+				SELECT g.id, g.group_key
+				FROM (SELECT b.group_id
+						FROM jobq_internal.long_backlogs() b
+						WHERE b.queue_id = q.id
+							-- Skip this branch if the queue has so few groups that the other branch
+							-- of the UNION returns them all.
+							AND EXISTS (SELECT FROM jobq_internal.job_group g
+								WHERE g.queue_id = q.id OFFSET 500)
+						ORDER BY b.pages DESC
+						LIMIT 500) b
+					CROSS JOIN LATERAL (SELECT * FROM jobq_internal.job_group g
+						WHERE g.id = b.group_id OFFSET 0) g
+				UNION
+				(SELECT g.id, g.group_key
+					FROM jobq_internal.job_group g
+					WHERE g.queue_id = q.id
+					ORDER BY g.group_key
+					LIMIT 500)
+			) c
+			ORDER BY (SELECT count(*) FROM jobq_internal.group_backlog n
+				WHERE n.group_id = c.id) DESC
+			LIMIT 100
+		) c
+	) k
+	CROSS JOIN LATERAL (
+		SELECT v.group_key, v.state, v.jobs, v.blocked_reason, v.head_job_id, v.wait_began_at,
+			v.worker, v.wake_at, v.token, v.lease_expires_at, v.priority, v.turn, v.weight, v.lease,
+			v.rate_limit, v.rate_interval, v.concurrency, v.active
+		FROM jobq.groups v
+		WHERE v.queue = q.name AND v.group_key = ANY (k.keys)
+		OFFSET 0
+	) d
+WHERE jobq_internal.may_read(q.id);
+
+CREATE OR REPLACE FUNCTION jobq_internal.group_page(of_queue int, in_state text, start_after text,
+	begins text, max_groups int)
+	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
+		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
+		wait_began_at timestamptz, priority int, turn bigint, weight int, lease interval,
+		rate_limit int, rate_interval interval, concurrency int, active int, blocked boolean,
+		paused boolean, next text)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH q AS (
+	SELECT q.group_concurrency FROM jobq_internal.queue q WHERE q.id = of_queue
+), walk AS (
+	SELECT p.part, w.key, w.at, w.a, w.b, coalesce(w.listed_key, g.group_key) AS group_key,
+		row_number() OVER () AS looked
+	FROM jobq_internal.remaining_parts(CASE
+			-- For ready groups, the part number is the lane number.
+			WHEN in_state = 'ready' THEN ARRAY[2, 3, 5]
+			WHEN in_state = 'wait' THEN ARRAY[6]
+			WHEN in_state = 'blocked' THEN ARRAY[7]
+			WHEN in_state = 'idle' THEN ARRAY[9]
+			WHEN in_state IS NULL OR in_state <> 'migrating'
+				AND (SELECT q.group_concurrency FROM q) IS NOT NULL THEN ARRAY[0]
+			WHEN in_state <> 'full' THEN ARRAY[8] END,
+			format('groups/%s/%s/', of_queue, in_state), start_after) p
+		-- Every row carries its sort keys for the cursor, but group_id or listed_key is set only if
+		-- the row represents a group in the requested state.
+		CROSS JOIN LATERAL (
+			-- All groups that have jobs. When filtering by state, this branch returns only parallel
+			-- groups that are parked (waiting for one of their leases to end).
+			SELECT g.group_key AS key, NULL::timestamptz AS at, NULL::bigint AS a,
+				NULL::bigint AS b, NULL::bigint AS group_id,
+				CASE WHEN in_state IS NULL OR in_state = (
+					SELECT CASE WHEN NOT u.parked THEN NULL
+						WHEN u.started - u.ended < coalesce(
+							(SELECT s.concurrency FROM jobq_internal.group_setting s
+								WHERE s.queue_id = of_queue AND s.group_key = g.group_key),
+							(SELECT q.group_concurrency FROM q)) THEN 'leased'
+						ELSE 'full' END
+					FROM jobq_internal.group_use u
+					WHERE u.group_id = g.id
+					ORDER BY u.version DESC
+					LIMIT 1) THEN g.group_key END AS listed_key
+			FROM (SELECT g.group_key, g.id
+				FROM jobq_internal.job_group g
+				WHERE p.part = 0 AND g.queue_id = of_queue
+					AND g.group_key > coalesce(p.key, '') AND g.group_key >= coalesce(begins, '')
+				ORDER BY g.group_key
+				LIMIT CASE WHEN in_state IS NULL THEN max_groups ELSE 20000 END) g
+			WHERE starts_with(g.group_key, coalesce(begins, ''))
+			UNION ALL
+			-- Ready groups, in dequeue order.
+			(SELECT NULL, NULL, r.priority, r.seq, r.group_id, NULL
+			FROM jobq_internal.ready r
+			WHERE p.part IN (2, 3, 5) AND r.queue_id = of_queue AND r.lane = p.part
+				AND (r.priority, r.seq) > (coalesce(p.a, -32769), coalesce(p.b, 0))
+			ORDER BY r.priority, r.seq)
+			UNION ALL
+			-- Waiting groups, by wakeup time.
+			(SELECT NULL, d.visible_at, NULL, d.job_id,
+				CASE d.job_id WHEN d.group_id THEN d.group_id END, NULL
+			FROM jobq_internal.delayed d
+			WHERE p.part = 6 AND d.queue_id = of_queue
+				AND (d.visible_at, d.job_id) > (coalesce(p.at, '-infinity'), coalesce(p.b, 0))
+			ORDER BY d.visible_at, d.job_id)
+			UNION ALL
+			-- Blocked groups, longest wait first.
+			(SELECT NULL, h.since, NULL, h.group_id, h.group_id, NULL
+			FROM jobq_internal.blocked_group h
+			WHERE p.part = 7 AND h.queue_id = of_queue
+				AND (h.since, h.group_id) > (coalesce(p.at, '-infinity'), coalesce(p.b, 0))
+			ORDER BY h.since, h.group_id)
+			UNION ALL
+			-- Leased or migrating groups. Other queues' leases are few, so we skip them without
+			-- counting them toward the row limit.
+			(SELECT NULL, NULL, l.token, NULL,
+				CASE WHEN l.draining = (in_state = 'migrating') THEN l.group_id END, NULL
+			FROM jobq_internal.lease l
+			WHERE p.part = 8 AND l.token > coalesce(p.a, 0) AND l.queue_id = of_queue
+			ORDER BY l.token)
+			UNION ALL
+			-- Idle groups that have their own settings.
+			(SELECT s.group_key, NULL, NULL, NULL, NULL,
+				CASE WHEN NOT EXISTS (SELECT FROM jobq_internal.job_group g
+					WHERE g.queue_id = of_queue AND g.group_key = s.group_key
+					OFFSET 0) THEN s.group_key END
+			FROM jobq_internal.group_setting s
+			WHERE p.part = 9 AND s.queue_id = of_queue
+				AND s.group_key > coalesce(p.key, '') AND s.group_key >= coalesce(begins, '')
+			ORDER BY s.group_key)
+		) w
+		LEFT JOIN LATERAL (SELECT g.group_key
+			FROM jobq_internal.job_group g
+			WHERE g.id = w.group_id
+			OFFSET 0) g ON true
+	LIMIT 20000
+), page AS (
+	SELECT CASE WHEN l.listed THEN w.group_key END AS group_key,
+		CASE WHEN w.looked = 20000 OR row_number() OVER () = max_groups
+			THEN format('groups/%s/%s/', of_queue, in_state)
+				|| jobq_internal.page_cursor(w.part, w.key, w.at, w.a, w.b) END AS next
+	FROM walk w, starts_with(w.group_key, coalesce(begins, '')) l (listed)
+	WHERE l.listed OR w.looked = 20000
+	LIMIT max_groups
+)
+SELECT g.*, p.next
+FROM page p
+	LEFT JOIN LATERAL (SELECT g.group_key, g.state,
+			g.leased_jobs + (SELECT count(*) FROM (SELECT FROM jobq_internal.group_backlog n
+				WHERE n.group_id = g.group_id LIMIT 1000) n),
+			g.worker, g.token, g.lease_expires_at, g.wake_at, g.blocked_reason, g.head_job_id,
+			g.wait_began_at, g.priority, g.turn, g.weight, g.lease, g.rate_limit,
+			CASE WHEN g.rate_limit IS NOT NULL THEN g.rate_interval END, g.concurrency, g.active,
+			EXISTS (SELECT FROM jobq_internal.blocked_group h
+				WHERE h.group_id = g.group_id AND h.reason = 'blocked' OFFSET 0) AS blocked,
+			EXISTS (SELECT FROM jobq_internal.group_setting s
+				WHERE s.queue_id = of_queue AND s.group_key = g.group_key AND s.paused
+				OFFSET 0) AS paused
+		FROM jobq_internal.group_full g
+		WHERE g.queue_id = of_queue AND g.group_key = p.group_key
+		OFFSET 0) g ON true;
+END;
+
+CREATE OR REPLACE VIEW jobq.workers WITH (security_barrier) AS
+WITH l AS (
+	SELECT queue_id, worker, count(*) AS leases, sum(jobs) AS jobs,
+		min(started) AS oldest_started, min(lease_until) AS lease_until,
+		count(*) FILTER (WHERE lease_until < jobq.clock()) AS expired,
+		count(*) FILTER (WHERE draining) AS draining, max(last_heartbeat) AS last_heartbeat
+	FROM jobq_internal.lease_counts(false)
+	WHERE jobs > 0
+	GROUP BY queue_id, worker
+)
+SELECT worker,
+	q.name AS queue,
+	CASE
+		WHEN greatest(l.last_heartbeat, r.last_heartbeat) < jobq.clock() - r.silent_after
+			THEN 'silent'
+		WHEN d.requested >= coalesce(r.started, l.oldest_started, '-infinity') THEN 'draining'
+		WHEN l.jobs > 0 THEN 'busy'
+		ELSE 'idle'
+	END AS state,
+	coalesce(l.jobs, 0) AS jobs,
+	r.slots,
+	greatest(l.last_heartbeat, r.last_heartbeat) AS last_heartbeat_at,
+	l.oldest_started AS oldest_started_at,
+	coalesce(l.leases, 0) AS leases,
+	l.lease_until AS lease_expires_at,
+	coalesce(l.expired, 0) AS expired,
+	coalesce(l.draining, 0) AS draining,
+	r.total_slots,
+	r.library,
+	r.version,
+	r.started AS started_at
+FROM l
+	FULL JOIN (
+		SELECT DISTINCT ON (queue_id, worker) r.*
+		FROM jobq_internal.reported_workers() r LEFT JOIN l USING (queue_id, worker)
+		WHERE r.last_heartbeat > least(jobq.clock(), l.oldest_started) - interval '1 hour'
+		ORDER BY queue_id, worker, r.last_heartbeat DESC
+	) r USING (queue_id, worker)
+	LEFT JOIN jobq_internal.queue q ON q.id = queue_id
+	LEFT JOIN (SELECT worker AS name, requested FROM jobq_internal.draining_worker) d
+		ON d.name = worker;
+
+COMMENT ON FUNCTION jobq.stop_handlers IS
+'Stops all in-database handlers and SQL commands in this database until you call start_handlers(),
+even across server restarts. External workers are not affected. Returns the number of processes
+still running.
+
+Running jobs get a grace period of `timeout` (0 to 30 days), after which they are interrupted and
+requeued without using an attempt. A command fails instead if it has committed part of its work, or
+was given `max_attempts => 1`. The call takes effect immediately, without waiting for COMMIT.
+
+Errors: 0A000 if called from an in-database handler or a command.';
+
+CREATE OR REPLACE VIEW jobq.handlers WITH (security_barrier) AS
+	SELECT q.name AS queue, h.name, h.handler, h.role::text, h.concurrency, h.timeout,
+		h.search_path,
+		-- We can't use to_regprocedure(), which fails if the user lacks USAGE on the function's
+		-- schema. Ignore quotes when comparing, because they depend on quote_all_identifiers.
+		h.confirmed AND EXISTS (SELECT FROM pg_proc p
+				WHERE strpos(h.handler, replace(p.proname, '"', '""')) > 0
+					AND replace((pg_identify_object(p.tableoid, p.oid, 0)).identity, '"', '')
+						= replace(h.handler, '"', ''))
+			AND EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = h.role::text) AS usable
+	FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
+	WHERE q.commands IS NULL AND jobq_internal.may_read(q.id);
+
+CREATE OR REPLACE VIEW jobq_internal.used_function AS
+SELECT u.signature, u.role, r.oid AS role_oid, u.confirmed, p.oid AS function,
+	NOT pg_has_role(p.proowner, r.oid, 'USAGE') AS wrong_owner,
+	p.prosecdef AND p.proowner <> r.oid AS changes_role
+FROM (SELECT DISTINCT handler AS signature, role::text, confirmed FROM jobq_internal.handler) u
+	CROSS JOIN LATERAL (
+		SELECT * FROM pg_proc p
+		WHERE p.proname = (SELECT coalesce(m[2], replace(m[1], '""', '"'))::name
+				FROM regexp_match(u.signature,
+					'^(?:"(?:[^"]|"")+"|[^".]+)[.](?:"((?:[^"]|"")+)"|([^"(]+))[(]') m)
+			AND (pg_identify_object(p.tableoid, p.oid, 0)).identity = u.signature
+		OFFSET 0) p
+	LEFT JOIN pg_roles r ON r.rolname::text = u.role;
+
+CREATE OR REPLACE VIEW jobq_internal.unconfirmed_handler AS
+SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
+	format(CASE q.commands
+		WHEN 's' THEN 'The command of queue "%1$s" cannot run because it is not confirmed for role '
+			'"%3$s". Review it in jobq.schedules, then call schedule_sql() as that role.'
+		WHEN 'o' THEN 'The commands in queue "%1$s" cannot run because they were not written by '
+			'today''s role "%3$s". Review them in jobq.commands, pass those that should run to '
+			'enqueue_sql(), and cancel the originals.'
+		ELSE 'Handlers for queue "%s" cannot run because %s is not confirmed for role "%s". '
+			'Review the function, then call set_handler() as the role that should run it, with the '
+			'name, concurrency, timeout and search_path shown in jobq.handlers.' END,
+		q.name, h.handler, h.role) AS message
+FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
+WHERE NOT h.confirmed AND (q.commands IS DISTINCT FROM 'o' OR EXISTS (
+	SELECT FROM jobq_internal.job_command c JOIN jobq_internal.job j ON j.id = c.job_id
+	WHERE c.queue_id = q.id));
+
+CREATE FUNCTION jobq.schedule_sql(name text, cron text, command text, payload jsonb DEFAULT '{}',
+	timezone text DEFAULT 'UTC', missed text DEFAULT 'last', jitter interval DEFAULT NULL,
+	enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace', priority int DEFAULT NULL,
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	cost int DEFAULT NULL, headers jsonb DEFAULT NULL)
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule_sql';
+CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq.schedule_sql');
+
+COMMENT ON FUNCTION jobq.schedule_sql IS
+'Creates or updates a schedule that runs any SQL as your current role, with the schemas in your
+current search_path. Returns the next run time, as schedule() does. You need permission to call
+create_queue().
+
+Arguments:
+- name: Schedule name, 1 to 124 bytes. Its runs are jobs in the queue `sql.NAME`.
+- cron: A cron expression, as for schedule().
+- command: One or more statements, up to 1 MB. They share a transaction, apart from any `SET`
+  statements at the start. A single statement can also be `VACUUM`, or a `CALL` that commits.
+- payload: The value of `$1` in the command.
+- missed: `last` or `skip`, as for schedule().
+- max_attempts: Default: one, except that a run that has committed nothing is repeated after a
+  shutdown, and up to three times after a deadlock or serialization failure. With an explicit 1, a
+  run never starts twice.
+- timeout: Time limit for a run. Default: 29 days.
+- timezone, jitter, enabled, on_conflict, priority, expires_in, cost, headers: As for schedule().
+
+Runs never overlap: one that is due while the last is unfinished is skipped. A run''s result is its
+last command tag, such as `DELETE 12`, and its notices go to its log. The queue keeps completed and
+dead runs for 30 days, and always the latest dead one. Redeclaring the schedule keeps the queue''s
+settings.
+
+Errors:
+- 42601 for a syntax error.
+- 25001 if `VACUUM` or a concurrent index operation would share a transaction.
+- 0A000 for `COPY` from `STDIN` or to `STDOUT`.
+- 42501 if the schedule belongs to another role, even for a superuser. Before PostgreSQL 17, also if
+  your role lacks `LOGIN`.
+- 42710 if schedule() has used the name, or `sql.NAME` is an ordinary queue.
+- 53400 if commands would use three quarters of jobq.max_queues.
+- Any error from schedule().';
+
+CREATE FUNCTION jobq.enqueue_sql(command text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
+	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	cost int DEFAULT NULL, headers jsonb DEFAULT NULL, after bigint[] DEFAULT NULL,
+	after_dead text DEFAULT 'cancel', batch bigint DEFAULT NULL)
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_sql';
+CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq.enqueue_sql');
+
+COMMENT ON FUNCTION jobq.enqueue_sql IS
+'Runs any SQL once in the background, after you commit, and returns the job ID. It runs as your
+current role, with the schemas in your current search_path. You need permission to call
+create_queue().
+
+Arguments:
+- command, payload, max_attempts, timeout: As for schedule_sql().
+- after_dead: As for enqueue(), but by default the job is cancelled if a dependency doesn''t
+  complete.
+- name, priority, delay, run_at, expires_in, cost, headers, after, batch: As for enqueue().
+
+The job goes into your role''s own queue, normally `sql@ROLE`, which the first call creates.
+
+Errors: those of enqueue(), and those of schedule_sql() that concern the command or your role.';
+
+CREATE VIEW jobq_internal.readable_command WITH (security_barrier) AS
+SELECT * FROM (TABLE jobq_internal.job_command) c WHERE jobq_internal.may_read(c.queue_id);
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq_internal.readable_command');
+
+COMMENT ON VIEW jobq_internal.readable_command IS
+'Internal: the jobs'' SQL commands that the current user can read.';
+
+CREATE VIEW jobq.commands AS
+SELECT c.job_id, j.queue, j.state,
+	CASE WHEN jobq_internal.may_read(c.queue_id) THEN c.command END AS command,
+	c.role::text, c.defined_by, c.search_path, c.warnings,
+	CASE WHEN jobq_internal.may_read(c.queue_id) THEN c.warning END AS warning
+FROM jobq_internal.readable_command c CROSS JOIN LATERAL jobq.job(c.job_id) j;
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq.commands');
+
+COMMENT ON VIEW jobq.commands IS
+'Lists the SQL of each job from enqueue_sql(), and of each run from schedule_sql() that has started.
+A row stays for as long as its job. Use job() for the result or error, and job_log() for notices.';
+
+COMMENT ON COLUMN jobq.commands.command IS
+'The text that the job runs. For a scheduled run, the text that its latest attempt ran.';
+
+COMMENT ON COLUMN jobq.commands.role IS 'Role that the command runs as.';
+
+COMMENT ON COLUMN jobq.commands.defined_by IS 'Session user that supplied the command.';
+
+COMMENT ON COLUMN jobq.commands.warnings IS
+'Number of WARNINGs that the latest attempt raised, once it has finished.';
+
+COMMENT ON COLUMN jobq.commands.warning IS 'The first of those warnings.';
+
+COMMENT ON FUNCTION jobq.schedule IS
+'Creates or updates a schedule that enqueues jobs automatically. Returns the next run time, or NULL
+if the schedule is disabled or its only run time has passed.
+
+Arguments:
+- name: Schedule name, 1 to 256 bytes.
+- cron: A five-field cron expression, or a form such as `@hourly`, `every 30 seconds` or
+  `at 2027-01-01 10:00`.
+- timezone: Time zone for the expression, as a PostgreSQL zone name or an offset such as `+03:00`.
+- queue, payload: As for enqueue(). `payload` must not be NULL.
+- missed: How to catch up on runs missed while the server was down or jobq was disabled, or when the
+  schedule is more than three hours overdue. `last` enqueues the most recent, `all` enqueues up to
+  the latest 100, and `skip` drops them. A run is also dropped if its expires_in, counted from its
+  scheduled time, has passed.
+- overlap: Whether to `allow` or `skip` a run while an earlier job is unfinished. `skip` cannot be
+  combined with `missed => ''all''`.
+- jitter: Maximum random delay added to each job, 0 to 30 days. expires_in counts from the end of
+  that delay.
+- enabled: Pass false to keep the schedule without enqueueing jobs. It takes effect only when the
+  value changes, and never undoes pause_schedule().
+- on_conflict: What to do if the name exists. `replace` updates the schedule, `keep` leaves it
+  unchanged and returns NULL, and `error` raises 42710.
+- job_name, priority, expires_in, max_attempts, timeout, cost, headers, group_key: Job options, as
+  for enqueue().
+
+Each job also receives the headers `schedule` and scheduled_at. Updating a schedule preserves its
+next run time unless `cron` or `timezone` changes.
+
+Errors: 22023 if the expression, time zone or a policy is invalid, or a one-time schedule is in the
+past; JQ004 if the payload is too large; 42501 if the name belongs to a schedule you cannot
+change; 42710 if schedule_sql() has used it.';
+
+COMMENT ON FUNCTION jobq.unschedule IS
+'Deletes a schedule and its run history, but not the jobs it already enqueued. Returns false if the
+schedule does not exist, or you have no privilege on its queue.
+
+For a schedule from schedule_sql(), it cancels the runs that haven''t started, and lets one that has
+finish. The command''s queue is then dropped, with all of its jobs.
+
+Errors: 42501 if you have a privilege on its queue, but not `manage`.';
+
+CREATE OR REPLACE VIEW jobq_internal.last_outcome AS
+SELECT DISTINCT ON (o.job_id) o.job_id AS negated_id, o.queue_id, o.ended,
+	o.revived IS NOT NULL AS dismissed,
+	CASE WHEN j.id IS NULL THEN CASE o.state WHEN 'c' THEN 'completed' WHEN 'x' THEN 'cancelled'
+		WHEN 'e' THEN 'expired' WHEN 'd' THEN 'dead' ELSE 'deleted' END END AS state,
+	CASE WHEN j.id IS NULL THEN o.error END AS error,
+	CASE WHEN j.id IS NULL THEN o.started END AS started,
+	CASE WHEN j.id IS NULL THEN o.stopped - o.started END AS duration
+FROM jobq_internal.outcome o LEFT JOIN jobq_internal.job j ON j.id = -o.job_id
+WHERE jobq_internal.may_read(o.queue_id)
+ORDER BY o.job_id, o.state = 'c' DESC, o.ended DESC, o.state = 'd';
+
+CREATE OR REPLACE VIEW jobq.schedules AS
+SELECT s.name,
+	s.queue,
+	s.cron,
+	s.timezone,
+	CASE WHEN NOT s.enabled THEN 'disabled'
+		WHEN s.next_run IS NOT NULL THEN 'active'
+		WHEN s.finished THEN 'finished'
+		ELSE 'broken' END AS state,
+	s.next_run AS next_run_at,
+	s.last_run AS last_run_at,
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -s.last_job),
+		(SELECT j.state FROM jobq.job(s.last_job) j)) AS last_job_state,
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -s.last_job)
+		AS last_job_error,
+	s.last_job AS last_job_id,
+	s.last_outcome,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN s.last_error END AS last_error,
+	s.missed,
+	s.overlap,
+	(s.options ->> 'name') COLLATE "C" AS job_name,
+	(s.options ->> 'priority')::int AS priority,
+	(s.options ->> 'max_attempts')::int AS max_attempts,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN s.payload END AS payload,
+	s.owner::text,
+	s.created AS created_at,
+	s.changed AS changed_at,
+	s.paused,
+	(s.options ->> 'group_key') COLLATE "C" AS group_key,
+	(s.options ->> 'timeout')::interval AS timeout,
+	(s.options ->> 'expires_in')::interval AS expires_in,
+	CASE WHEN jobq_internal.may_read(s.queue_id) THEN nullif(s.options -> 'headers', 'null') END
+		AS headers,
+	s.jitter,
+	(s.options ->> 'cost')::int AS cost,
+	(SELECT h.command FROM jobq_internal.handler h
+		WHERE h.queue_id = s.queue_id AND h.name = '*' AND jobq_internal.may_read(s.queue_id))
+		AS command,
+	(SELECT h.search_path FROM jobq_internal.handler h
+		WHERE h.queue_id = s.queue_id AND h.name = '*' AND h.command IS NOT NULL) AS search_path,
+	(SELECT h.defined_by FROM jobq_internal.handler h
+		WHERE h.queue_id = s.queue_id AND h.name = '*') AS defined_by
+FROM jobq_internal.readable_schedule s;
+
+COMMENT ON COLUMN jobq.schedules.command IS
+'The SQL that was passed to schedule_sql(), or NULL. It runs as `owner`.';
+
+COMMENT ON COLUMN jobq.schedules.search_path IS 'The schemas that the command searches.';
+
+COMMENT ON COLUMN jobq.schedules.defined_by IS 'Session user that last changed the command.';
+
+CREATE OR REPLACE VIEW jobq.schedule_runs AS
+SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at,
+	CASE WHEN jobq_internal.may_read(r.queue_id) THEN r.detail END AS detail,
+	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
+		(SELECT j.state FROM jobq.job(r.job_id) j)) AS job_state,
+	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error,
+	r.queue,
+	coalesce((SELECT o.started FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
+		(SELECT j.started_at FROM jobq.job(r.job_id) j)) AS started_at,
+	coalesce((SELECT o.duration FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
+		(SELECT j.finished_at - j.started_at FROM jobq.job(r.job_id) j)) AS duration,
+	(SELECT j.result FROM jobq.job(r.job_id) j) AS result,
+	(SELECT c.warning FROM jobq.commands c WHERE c.job_id = r.job_id) AS warning,
+	(SELECT c.command FROM jobq.commands c WHERE c.job_id = r.job_id) AS command
+FROM jobq_internal.readable_run r;
+
+COMMENT ON COLUMN jobq.schedule_runs.started_at IS 'When the job''s latest attempt started.';
+
+COMMENT ON COLUMN jobq.schedule_runs.duration IS
+'How long that attempt took, once the job has ended.';
+
+COMMENT ON COLUMN jobq.schedule_runs.result IS
+'The job''s result, for as long as its queue keeps the job. For a SQL command, it is the last
+command tag.';
+
+COMMENT ON COLUMN jobq.schedule_runs.warning IS
+'The first WARNING that a SQL command raised, such as for a table that `VACUUM` skipped.';
+
+COMMENT ON COLUMN jobq.schedule_runs.command IS 'The SQL command that ran, if the run has started.';
+
+CREATE OR REPLACE FUNCTION jobq_internal.schedule_problems(queue_ids int[])
+	RETURNS TABLE (name text, queue_id int, queue text, kind text, since timestamptz, detail text,
+		job_id bigint, last_job bigint)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+SELECT s.name, s.queue_id, coalesce(s.queue, '') AS queue,
+	p.kind, p.since, p.detail, p.job_id, s.last_job
+FROM (
+		SELECT * FROM jobq_internal.schedule WHERE ctid = ANY (ARRAY(
+			(SELECT ctid FROM jobq_internal.schedule
+			WHERE queue_id = ANY (queue_ids) AND (paused OR enabled AND (has_missed
+				OR last_outcome <> 'enqueued' OR next_run IS NULL AND NOT finished))
+			ORDER BY queue_id, paused)
+			UNION ALL
+			SELECT ctid FROM jobq_internal.schedule
+			WHERE next_run < (SELECT jobq.clock() - interval '1 min')
+			UNION ALL
+			SELECT (SELECT s.ctid FROM jobq_internal.schedule s WHERE s.name = (
+				SELECT r.schedule FROM jobq_internal.schedule_run r
+				WHERE r.job_id = -o.job_id LIMIT 1))
+			FROM (
+				SELECT job_id FROM jobq_internal.outcome
+				WHERE queue_id = ANY (queue_ids)
+					AND -job_id > 0 AND state IN ('d', 'e') AND revived IS NULL
+				ORDER BY queue_id) o))
+		OFFSET 0) s
+	CROSS JOIN LATERAL (
+		SELECT 'paused' AS kind, s.changed AS since, NULL AS detail, NULL::bigint AS job_id
+		WHERE s.paused
+		UNION ALL
+		SELECT 'broken', s.last_run, s.last_error, NULL WHERE s.next_run IS NULL AND NOT s.finished
+		UNION ALL
+		SELECT 'failed', s.last_run, s.last_error, NULL WHERE s.last_outcome = 'failed'
+		UNION ALL
+		SELECT 'late', s.next_run, NULL, NULL WHERE s.next_run < jobq.clock() - interval '1 min'
+		UNION ALL
+		SELECT r.kind, r.since, r.detail, r.job_id FROM (
+			SELECT coalesce(o.state, r.outcome) AS kind, coalesce(o.ended, r.instant) AS since,
+				CASE r.outcome WHEN 'missed' THEN r.detail ELSE o.error END AS detail, r.job_id,
+				o.dismissed
+			FROM (
+					SELECT * FROM jobq_internal.schedule_run r WHERE r.schedule = s.name
+					ORDER BY r.instant DESC OFFSET 0) r
+				LEFT JOIN LATERAL (
+					SELECT * FROM jobq_internal.last_outcome o
+					WHERE o.negated_id = -r.job_id OFFSET 0) o
+					ON o.queue_id = s.queue_id
+			WHERE (r.outcome = 'missed' OR r.detail LIKE 'run by %' OR o.ended IS NOT NULL)
+				AND (o.state IN ('cancelled', 'deleted')) IS NOT TRUE
+			ORDER BY r.instant DESC LIMIT 1) r
+		WHERE r.kind IN ('missed', 'dead', 'expired') AND r.dismissed IS NOT TRUE
+		UNION ALL
+		SELECT 'skipped', r.instant, r.detail, NULL FROM jobq_internal.schedule_run r
+		WHERE s.last_outcome = 'skipped' AND r.schedule = s.name AND r.instant = s.last_run
+		LIMIT 1) p
+WHERE s.queue_id = ANY (queue_ids) AND (s.enabled OR s.paused AND s.declared_enabled);
+END;
+
+CREATE OR REPLACE FUNCTION jobq_internal.schedule_streak(schedule_name text, states text[])
+	RETURNS TABLE (runs bigint, since timestamptz, capped boolean)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH run AS NOT MATERIALIZED (
+	SELECT r.instant, r.outcome, r.detail, o.ended, coalesce(o.state, r.outcome) AS state
+	FROM (
+			SELECT * FROM jobq_internal.schedule_run r WHERE r.schedule = schedule_name
+			ORDER BY r.instant DESC OFFSET 0) r
+		LEFT JOIN LATERAL (
+			SELECT * FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id OFFSET 0) o
+			ON true
+), good AS (
+	SELECT r.instant FROM run r
+	WHERE r.outcome = 'enqueued' AND r.state <> ALL (states) AND r.instant < (
+		SELECT r.instant FROM run r WHERE r.state = ANY (states) ORDER BY r.instant DESC LIMIT 1)
+	ORDER BY r.instant DESC LIMIT 1
+)
+SELECT count(*) FILTER (WHERE r.state = ANY (states)),
+	min(coalesce(r.ended, CASE r.outcome
+		WHEN 'missed' THEN substring(r.detail, 'starting at (.*)')::timestamptz END, r.instant))
+		FILTER (WHERE r.state = ANY (states)),
+	count(*) >= 100
+FROM run r
+WHERE r.instant > coalesce((SELECT g.instant FROM good g), '-infinity');
+END;
+
 CREATE OR REPLACE FUNCTION jobq_internal.enqueue_received(o jobq.outbox) RETURNS jobq.outbox
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 	SET DateStyle = 'ISO, YMD' SET IntervalStyle = postgres SET TimeZone = 'UTC'
@@ -151,7 +978,7 @@ WHERE ctid = ANY (ARRAY(
 			JOIN pg_depend member ON member.deptype = 'e' AND (member.classid, member.objid) IN (
 				('pg_class'::regclass, r.ev_class), (d.classid, d.objid))
 			JOIN pg_extension e ON (e.tableoid, e.oid) = (member.refclassid, member.refobjid)
-		WHERE e.extname = 'jobq' AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'n') numbered
+		WHERE e.extname = 'jobq' AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'n') d
 	WHERE n > 1))
 $$;
 CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq_internal.compact_pg_depend');
@@ -160,6 +987,8 @@ COMMENT ON FUNCTION jobq_internal.compact_pg_depend IS
 'Internal: keeps dumps small if the application has views on jobq''s. The install and update scripts
 call it last, and a superuser calls it after pg_upgrade.';
 
+GRANT EXECUTE ON ROUTINE jobq.schedule_sql, jobq.enqueue_sql TO PUBLIC;
+GRANT SELECT ON jobq.commands TO PUBLIC;
 
 DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;
 SELECT jobq_internal.compact_pg_depend();

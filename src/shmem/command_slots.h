@@ -1,0 +1,23 @@
+/* command_slots.h: shared state of the processes that run SQL commands */
+#ifndef JOBQ_COMMAND_SLOTS_H
+#define JOBQ_COMMAND_SLOTS_H
+
+#include "shmem/shmem.h"
+
+/* The server's capacity for commands, and how much of it is in use. */
+typedef struct CommandCapacity
+{
+	int limit; /* jobq.max_commands, or less if worker slots are short */
+	int one_off_limit;
+	int nrunning;
+	int none_offs;
+} CommandCapacity;
+
+extern CommandCapacity command_slot_capacity(void);
+extern bool command_slot_reserve(int slot, QueueSlot *queue, Oid role, int64 nready);
+extern void command_slot_mark_claimed(int slot);
+extern void command_slot_wake(QueueSlot *queue);
+extern void command_slot_retry_later(QueueSlot *queue, bool start_failed);
+extern int command_slot_count_queues(void);
+
+#endif
