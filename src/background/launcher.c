@@ -70,12 +70,42 @@ static List *pending_probes = NIL;
 static List *schedulers = NIL;
 static bool probe_list_built = false;
 
+/* Return true if the server has this setting, and it has this value. */
+static bool
+setting_is(const char *name, const char *value)
+{
+	return GetConfigOption(name, true, false) &&
+		   strcmp(GetConfigOptionByName(name, NULL, false), value) == 0;
+}
+
+/*
+ * Return true if pg_createsubscriber has started this standby in order to promote it. The tool only
+ * subscribes after the promotion, so until then, nothing shows that the databases are copies.
+ *
+ * It doesn't identify itself, so we recognize the options that it passes, and the recovery target
+ * that it configures. An ordinary server may use any of these, so require them all. The tool and
+ * sync_replication_slots are both new in PostgreSQL 17.
+ */
+static bool
+started_by_createsubscriber(void)
+{
+	return setting_is("max_logical_replication_workers", "0") &&
+		   setting_is("sync_replication_slots", "off") && setting_is("listen_addresses", "") &&
+		   setting_is("unix_socket_permissions", "0700") && !setting_is("recovery_target_lsn", "");
+}
+
 /* Register the launcher. Called from _PG_init() while shared_preload_libraries is processed. */
 void
 launcher_register(void)
 {
 	BackgroundWorker worker;
 
+	if (started_by_createsubscriber())
+	{
+		ereport(LOG, (errmsg("not starting jobq's background workers, because the server's "
+							 "settings indicate that pg_createsubscriber started it")));
+		return;
+	}
 	background_worker_init(&worker, "launcher");
 	worker.bgw_restart_time = 5;
 	RegisterBackgroundWorker(&worker);
