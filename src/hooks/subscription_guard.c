@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * subscription_guard.c
- *		Restrict which tables a subscription can write to.
+ *		Restrict which tables and sequences a subscription can write to.
  *
  * Replicated rows don't fire statement-level triggers, so they bypass write_guard.c. A subscription
  * only applies changes to tables that were in the publication when the subscription was created or
@@ -15,15 +15,19 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_subscription.h"
 #include "catalog/pg_subscription_rel.h"
 #include "miscadmin.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
 #include "base/compat.h"
+#include "base/names.h"
 #include "cache/extension_members.h"
+#include "cache/installation.h"
 #include "hooks/subscription_guard.h"
 
 /* Return true if this pg_subscription tuple lists the jobq_outbox publication. */
@@ -61,10 +65,39 @@ check_subscribed_table(HeapTuple row, Oid table)
 								"superuser.")));
 }
 
+/* Return true if this is one of the tables or sequences that hold jobq's state. */
+static bool
+is_internal_relation(Oid relid)
+{
+	return get_rel_namespace(relid) == get_namespace_oid(JOBQ_INTERNAL_SCHEMA, true);
+}
+
+/*
+ * Check a subscription that includes jobq's sequences but none of its tables. That is harmless if
+ * another subscription brings the tables. Otherwise, it would rewind the IDs of our own jobs.
+ *
+ * CREATE SUBSCRIPTION has created its slot by now, and a rollback doesn't drop it.
+ */
+static void
+check_sequences_only(HeapTuple row)
+{
+	if (!installation_is_subscriber())
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot subscribe to jobq's sequences without its tables"),
+				 errdetail("Subscription \"%s\" would overwrite the sequences that this database "
+						   "uses for its own job IDs and fencing tokens.",
+						   NameStr(((Form_pg_subscription) GETSTRUCT(row))->subname)),
+				 errhint("Use publications without ALL SEQUENCES, or to migrate jobq, subscribe to "
+						 "its tables too. If a failed CREATE SUBSCRIPTION has left a replication "
+						 "slot on the publisher, drop that slot.")));
+}
+
 /*
  * Check a newly created or altered subscription. Raises 42501 if an outbox subscription includes
  * any table other than jobq.outbox, or if a subscription owned by a non-superuser includes a jobq
- * table. Reads the latest catalog state, regardless of the transaction's snapshot.
+ * table. Raises 55000 if it would overwrite the sequences of an independent jobq. Reads the latest
+ * catalog state, regardless of the transaction's snapshot.
  */
 void
 subscription_guard_check(Oid subscription)
@@ -73,6 +106,8 @@ subscription_guard_check(Oid subscription)
 	HeapTuple tuple;
 	Relation rel;
 	SysScanDesc scan;
+	bool has_sequences = false;
+	bool has_tables = false;
 
 	if (!OidIsValid(extension_oid_if_installed()))
 		return;
@@ -86,9 +121,18 @@ subscription_guard_check(Oid subscription)
 	{
 		Form_pg_subscription_rel table = (Form_pg_subscription_rel) GETSTRUCT(tuple);
 
-		if (table->srsubid == subscription)
-			check_subscribed_table(row, table->srrelid);
+		if (table->srsubid != subscription)
+			continue;
+		check_subscribed_table(row, table->srrelid);
+		if (!is_internal_relation(table->srrelid))
+			continue;
+		if (get_rel_relkind(table->srrelid) == RELKIND_SEQUENCE)
+			has_sequences = true;
+		else
+			has_tables = true;
 	}
 	systable_endscan(scan);
 	table_close(rel, AccessShareLock);
+	if (has_sequences && !has_tables)
+		check_sequences_only(row);
 }
