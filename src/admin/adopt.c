@@ -309,6 +309,35 @@ check_restored_queues(void)
 }
 
 /*
+ * Raise 55000 if some jobs would never run, because the copy lacks the rows of a table that holds
+ * their tickets. This must precede revoke_all_leases(), whose group tickets only appear at commit.
+ */
+static void
+check_no_stranded_jobs(void)
+{
+	static SpiStatement query = {.sql =
+									 "SELECT count(*), min(job_id) FROM jobq_internal.stranded_job",
+								 .expected = SPI_OK_SELECT};
+	SpiScope scope;
+
+	spi_begin(&scope);
+	/* We read every row, and a fresh copy has no statistics to tell the planner how many. */
+	spi_set_option("enable_nestloop", "off");
+	spi_run(&query, NULL, NULL);
+	if (spi_int64(0, 1) > 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot adopt an incomplete copy of jobq's tables"),
+				 errdetail("Rows are missing for %lld of the unfinished jobs, such as job %lld, so "
+						   "they would never run.",
+						   (long long) spi_int64(0, 1), (long long) spi_int64(0, 2)),
+				 errhint("Copy the database again, with every table in schema jobq_internal. If "
+						 "you cannot, a superuser can set these jobs aside with CREATE TABLE "
+						 "stranded_jobs AS SELECT * FROM jobq_internal.delete_stranded_jobs().")));
+	spi_end(&scope);
+}
+
+/*
  * Warn about each handler function that must be confirmed before it can run. The caller must have
  * called spi_begin().
  */
@@ -369,7 +398,8 @@ jobq_queue_announced(PG_FUNCTION_ARGS)
  * recount happens.
  *
  * Errors: 42501 if the current user is neither a superuser nor the database owner; 55000 if the
- * queues don't match the original's, or if a subscription is still replicating into them.
+ * queues don't match the original's, if the copy is incomplete, or if a subscription is still
+ * replicating into it.
  */
 PG_FUNCTION_INFO_V1(jobq_adopt);
 Datum
@@ -390,6 +420,8 @@ jobq_adopt(PG_FUNCTION_ARGS)
 							   "tables"),
 						errhint("Wait for the subscription to catch up, then drop it.")));
 	check_restored_queues();
+	if (!installation_is_adopted())
+		check_no_stranded_jobs();
 	if (!installation_table_has_rows(TABLE_QUEUE, 0))
 		ereport(WARNING,
 				(errmsg("this database has no queues"),

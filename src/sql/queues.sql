@@ -317,4 +317,5 @@ original, even from a worker reporting late, and never reuses a job ID or token 
 had already issued.
 
 Errors: 42501 unless you are a superuser or the database owner; 55000 if the dump''s queues were not
-restored, or a subscription is still writing to jobq''s tables.';
+restored, some jobs could never run because a table was left out of the copy, or a subscription is
+still writing to jobq''s tables.';

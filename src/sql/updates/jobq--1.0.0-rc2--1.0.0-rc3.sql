@@ -175,6 +175,18 @@ WHERE jobq_internal.may_see(q.id);
 COMMENT ON COLUMN jobq.queues.runs_commands IS
 'True for a queue that schedule_sql() or enqueue_sql() has created. Its jobs run as `owner`.';
 
+COMMENT ON FUNCTION jobq.adopt IS
+'Allows jobs to run in a restored or cloned database. A copy runs no jobs until you call this
+function. In a database that does not need adopting, it only triggers a recount of the jobs.
+
+Copied leases are released without using an attempt. The copy rejects all fencing tokens from the
+original, even from a worker reporting late, and never reuses a job ID or token that the original
+had already issued.
+
+Errors: 42501 unless you are a superuser or the database owner; 55000 if the dump''s queues were not
+restored, some jobs could never run because a table was left out of the copy, or a subscription is
+still writing to jobq''s tables.';
+
 CREATE OR REPLACE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
@@ -963,6 +975,90 @@ EXCEPTION WHEN OTHERS THEN
 	RETURN o;
 END
 $$;
+
+CREATE VIEW jobq_internal.intact_group AS
+SELECT g.id
+FROM jobq_internal.job_group g
+	JOIN jobq_internal.queue q ON q.id = g.queue_id
+	LEFT JOIN jobq_internal.group_use u ON u.group_id = g.id
+	LEFT JOIN (
+		SELECT r.group_id, r.leases FROM jobq_internal.ready r WHERE r.group_id IS NOT NULL
+		UNION ALL
+		SELECT d.group_id, d.leases FROM jobq_internal.delayed d WHERE d.group_id = d.job_id
+		UNION ALL
+		SELECT b.group_id, NULL FROM jobq_internal.blocked_group b) t ON t.group_id = g.id
+	LEFT JOIN (SELECT l.group_id, count(*) AS leases FROM jobq_internal.lease l
+		GROUP BY l.group_id) l ON l.group_id = g.id
+	LEFT JOIN (SELECT d.group_id, sum(d.leases) AS leases FROM jobq_internal.delayed d
+		WHERE d.group_id <> d.job_id GROUP BY d.group_id) r ON r.group_id = g.id
+WHERE CASE WHEN q.group_concurrency IS NULL THEN t.group_id IS NOT NULL OR l.group_id IS NOT NULL
+	ELSE (t.group_id IS NOT NULL OR u.parked)
+		AND greatest(u.started, t.leases) - u.ended <= coalesce(l.leases, 0) + coalesce(r.leases, 0)
+	END;
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq_internal.intact_group');
+
+COMMENT ON VIEW jobq_internal.intact_group IS
+'Internal: groups that have a ticket or a row in its place, and all the leases that they count.';
+
+CREATE VIEW jobq_internal.stranded_job AS
+-- The token is set only for a lease, which still lists the jobs that have left it.
+WITH ticket (job_id, token) AS (
+	SELECT CASE r.lane WHEN 1 THEN r.seq ELSE r.job_id END, NULL::bigint
+	FROM jobq_internal.ready r WHERE r.group_id IS NULL
+	UNION ALL
+	SELECT d.job_id, NULL FROM jobq_internal.delayed d WHERE coalesce(d.group_id, 0) = 0
+	UNION ALL
+	SELECT n.job_id, NULL
+	FROM jobq_internal.group_backlog n JOIN jobq_internal.intact_group g ON g.id = n.group_id
+	UNION ALL
+	SELECT unnest(l.job_ids), l.token
+	FROM jobq_internal.lease l LEFT JOIN jobq_internal.intact_group g ON g.id = l.group_id
+	WHERE l.group_id IS NULL OR g.id IS NOT NULL
+	UNION ALL
+	SELECT jobq_internal.joining(), NULL
+)
+SELECT j.id AS job_id FROM jobq_internal.job j
+WHERE NOT EXISTS (SELECT FROM ticket t
+	WHERE t.job_id = j.id AND (j.left_token >= t.token) IS NOT TRUE);
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq_internal.stranded_job');
+
+COMMENT ON VIEW jobq_internal.stranded_job IS
+'Internal: jobs that would never run, because their ticket or their group''s is missing.';
+
+CREATE FUNCTION jobq_internal.delete_stranded_jobs() RETURNS TABLE (queue text, job jsonb)
+	LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_nestloop = off SET jit = off
+AS $$
+WITH job AS (
+	DELETE FROM jobq_internal.job WHERE id IN (TABLE jobq_internal.stranded_job) RETURNING *),
+failure AS (DELETE FROM jobq_internal.failure WHERE job_id IN (SELECT id FROM job)),
+step AS (DELETE FROM jobq_internal.step WHERE job_id IN (SELECT id FROM job)),
+dependency AS (DELETE FROM jobq_internal.dependency WHERE job_id IN (SELECT id FROM job)),
+-- Delete what is left of the broken groups, so that their keys can be used again.
+broken AS (
+	SELECT id FROM jobq_internal.job_group
+	UNION SELECT group_id FROM jobq_internal.group_backlog
+	UNION SELECT group_id FROM jobq_internal.lease
+	UNION SELECT group_id FROM jobq_internal.blocked_group
+	EXCEPT TABLE jobq_internal.intact_group),
+job_group AS (DELETE FROM jobq_internal.job_group WHERE id IN (TABLE broken)),
+backlog AS (DELETE FROM jobq_internal.group_backlog WHERE group_id IN (TABLE broken)),
+group_use AS (DELETE FROM jobq_internal.group_use WHERE group_id IN (TABLE broken)),
+blocked AS (DELETE FROM jobq_internal.blocked_group WHERE group_id IN (TABLE broken)),
+ready AS (DELETE FROM jobq_internal.ready WHERE group_id IN (TABLE broken)),
+delayed AS (DELETE FROM jobq_internal.delayed WHERE group_id IN (TABLE broken)),
+lease AS (DELETE FROM jobq_internal.lease WHERE group_id IN (TABLE broken)),
+-- After adopt(), the scheduler updates the jobs that were waiting for these.
+unresolved AS (
+	INSERT INTO jobq_internal.unresolved (seq, job_id, from_job)
+	SELECT id, id, 0 FROM job WHERE id IN (SELECT on_job FROM jobq_internal.dependency))
+SELECT q.name, to_jsonb(j) FROM job j LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
+ORDER BY j.id
+$$;
+CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq_internal.delete_stranded_jobs');
+
+COMMENT ON FUNCTION jobq_internal.delete_stranded_jobs IS
+'Internal: deletes and returns the jobs that keep adopt() from accepting an incomplete copy. Only a
+superuser can write to the tables.';
 
 CREATE FUNCTION jobq_internal.compact_pg_depend() RETURNS void
 	LANGUAGE sql SET search_path = pg_catalog, pg_temp
