@@ -22,7 +22,8 @@ schedule_check_owner(const char *owner, int32 queue_id)
 	if (!OidIsValid(role))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("the role that created the schedule no longer exists"),
-						errhint("Recreate the schedule with jobq.schedule().")));
+						errhint("Recreate the schedule with jobq.%s().",
+								queue && queue->commands ? "schedule_sql" : "schedule")));
 	if (queue == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("the schedule's queue no longer exists")));

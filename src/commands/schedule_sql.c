@@ -98,12 +98,12 @@ static void
 save_command(DbSlot *db, QueueInfo *queue, const JobCommand *command)
 {
 	static SpiStatement upsert = {
-		.sql =
-			"INSERT INTO jobq_internal.handler AS h (queue_id, name, handler, concurrency, role,"
-			" search_path, command, defined_by, first_job) VALUES ($1, '*', '', 1, $2, $3, $4, $5, $6)"
-			" ON CONFLICT (queue_id, name) DO UPDATE SET role = $2, search_path = $3,"
-			" command = $4, defined_by = $5, confirmed = true,"
-			" first_job = CASE WHEN h.confirmed THEN h.first_job ELSE $6 END",
+		.sql = "INSERT INTO jobq_internal.handler AS h (queue_id, name, handler, concurrency, role,"
+			   " search_path, command, defined_by, first_job)"
+			   " VALUES ($1, '*', '', 1, $2, $3, $4, $5, $6)"
+			   " ON CONFLICT (queue_id, name) DO UPDATE SET role = $2, search_path = $3,"
+			   " command = $4, defined_by = $5, confirmed = true,"
+			   " first_job = CASE WHEN h.confirmed THEN h.first_job ELSE $6 END",
 		.expected = SPI_OK_INSERT,
 		.nargs = 6,
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, INT8OID}};

@@ -16,6 +16,7 @@
 
 #include "base/subtransaction.h"
 #include "cache/spi.h"
+#include "commands/command_text.h"
 #include "monitoring/explain_handlers.h"
 
 static bool
@@ -25,19 +26,27 @@ check_handler(void *handler)
 	return true;
 }
 
+static bool
+check_command(void *handler)
+{
+	command_check_role(role_ref_oid(((HandlerInfo *) handler)->role));
+	return true;
+}
+
 /*
  * Return the error that prevents a handler from running, or NULL if there is none. The check runs
  * as the owner of jobq's tables, since the current user may lack USAGE on the function's schema.
  */
 static ErrorData *
-get_handler_error(const HandlerInfo *handler)
+get_handler_error(const QueueInfo *queue, const HandlerInfo *handler)
 {
 	SpiScope scope;
 	ErrorData *error;
 
 	spi_begin(&scope);
 	MemoryContextSwitchTo(scope.caller_context);
-	error = subtransaction_try(check_handler, unconstify(HandlerInfo *, handler));
+	error = subtransaction_try(queue->commands ? check_command : check_handler,
+							   unconstify(HandlerInfo *, handler));
 	spi_end(&scope);
 	return error;
 }
@@ -46,19 +55,24 @@ get_handler_error(const HandlerInfo *handler)
 void
 explain_handler(ReasonList *list, const QueueInfo *queue, const HandlerInfo *handler)
 {
-	ErrorData *error = handler->confirmed && !queue->commands ? get_handler_error(handler) : NULL;
+	ErrorData *error = handler->confirmed ? get_handler_error(queue, handler) : NULL;
 	Reason *reason;
 
 	if (error == NULL)
 		return;
-	reason_add(list, "unusable_handler",
-			   "An in-database handler for queue \"%s\" cannot run, so every attempt will fail:"
-			   " %s. %s",
-			   queue->name, error->message,
-			   error->hint ? error->hint : "Choose another function with jobq.set_handler().");
+	if (queue->commands)
+		reason_add(list, "unusable_handler", "The commands in queue \"%s\" will fail: %s. %s",
+				   queue->name, error->message,
+				   error->hint ? error->hint : "Define them again as another role.");
+	else
+		reason_add(list, "unusable_handler",
+				   "An in-database handler for queue \"%s\" cannot run, so every attempt will fail:"
+				   " %s. %s",
+				   queue->name, error->message,
+				   error->hint ? error->hint : "Choose another function with jobq.set_handler().");
 	reason = &list->reasons[list->count - 1];
 	reason->queue = queue->name;
-	reason->key = pstrdup(handler->signature);
+	reason->key = queue->commands ? NULL : pstrdup(handler->signature);
 }
 
 /*
@@ -96,7 +110,7 @@ explain_handler_problems(ReasonList *list, Datum queue_ids)
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
 	static SpiStatement with_handlers = {
-		.sql = "SELECT DISTINCT queue_id::bigint FROM jobq_internal.handler"
+		.sql = "SELECT DISTINCT queue_id::bigint FROM jobq_internal.needed_handler"
 			   " WHERE queue_id = ANY ($1)",
 		.expected = SPI_OK_SELECT,
 		.nargs = 1,

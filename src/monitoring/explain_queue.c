@@ -26,6 +26,7 @@
 #include "cache/spi.h"
 #include "jobs/claims/limit.h"
 #include "jobs/claims/rate.h"
+#include "monitoring/explain_commands.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/explain_settings.h"
 #include "monitoring/oldest_job.h"
@@ -211,10 +212,19 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 	}
 	if (handler_any_matches(queue, handler_is_unconfirmed))
 	{
-		reason_add(list, "unconfirmed_handler",
-				   "Queue \"%s\" has an unconfirmed in-database handler. Review the function,"
-				   " then confirm it by calling set_handler() as the role that should run it.",
-				   queue->name);
+		reason_add(
+			list, "unconfirmed_handler",
+			queue->commands
+				? "The commands in queue \"%s\" are not confirmed for their role. Review"
+				  " them, then pass them to schedule_sql() or enqueue_sql() again."
+				: "Queue \"%s\" has an unconfirmed in-database handler. Review the function,"
+				  " then confirm it by calling set_handler() as the role that should run it.",
+			queue->name);
+		return;
+	}
+	if (queue->commands)
+	{
+		explain_command_capacity(list, queue);
 		return;
 	}
 	count = executor_slot_count(MyDatabaseId);
@@ -307,7 +317,7 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 	SpinLockRelease(&slot->mutex);
 	if (active > 0 || clock_now() - Max(last_claim_at, db->totals_since) <= threshold_usecs)
 		return;
-	if (explain_read_only(list, queue))
+	if (explain_read_only(list, queue) || queue->commands)
 		return;
 	nlive = count_live_workers(db, queue, &ndrained);
 	if (nlive > 0 && ndrained == nlive)

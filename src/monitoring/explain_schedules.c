@@ -35,11 +35,12 @@ enum
 	COLUMN_SINCE,
 	COLUMN_DETAIL,
 	COLUMN_JOB,
-	COLUMN_DEAD_LETTER, /* same as COLUMN_JOB if that job is dead and not outdated */
-	COLUMN_LIVE_JOB,    /* the schedule's latest job, if it is unfinished */
-	COLUMN_RUNS,        /* number of consecutive runs with this problem */
-	COLUMN_FIRST_RUN,   /* when the first of them had it */
-	COLUMN_CAPPED       /* 1 if there may be earlier ones */
+	COLUMN_DEAD_LETTER,  /* same as COLUMN_JOB if that job is dead and not outdated */
+	COLUMN_LIVE_JOB,     /* the schedule's latest job, if it is unfinished */
+	COLUMN_RUNS,         /* number of consecutive runs with this problem */
+	COLUMN_FIRST_RUN,    /* when the first of them had it */
+	COLUMN_CAPPED,       /* 1 if there may be earlier ones */
+	COLUMN_COMMAND_START /* if the latest job is a running SQL command, when it started */
 };
 
 /* A role that owns at least one schedule on a queue. */
@@ -180,6 +181,20 @@ explain_failed_schedule_run(ReasonList *list, uint64 row, const char *schedule, 
 		reason_append_error(problem, error);
 }
 
+/* Report a SQL command that is still running when later runs are due. */
+static void
+explain_long_command(ReasonList *list, uint64 row, const char *schedule, const char *runs)
+{
+	int64 job_id = spi_int64(row, COLUMN_LIVE_JOB);
+
+	reason_add(list, "long_command",
+			   "Schedule \"%s\" skipped its last %s, because job " INT64_FORMAT
+			   " has been running since %s. Check whether it is waiting for a lock.",
+			   schedule, runs, job_id, reason_format_time(spi_int64(row, COLUMN_COMMAND_START)));
+	list->reasons[list->count - 1].njobs = 1;
+	list->reasons[list->count - 1].job_id = job_id;
+}
+
 /* Add the message for one schedule_problems() row. */
 static void
 explain_schedule_problem(ReasonList *list, uint64 row, const char *name)
@@ -229,6 +244,8 @@ explain_schedule_problem(ReasonList *list, uint64 row, const char *name)
 				   "Schedule \"%s\" has been overdue since %s. Either an open transaction has"
 				   " locked it, or the scheduler is busy or not running.",
 				   name, since);
+	else if (spi_int64(row, COLUMN_COMMAND_START) != 0)
+		explain_long_command(list, row, name, runs);
 	else
 		reason_add(list, "skipped_schedule", "Schedule \"%s\" skipped its last %s%s.", name, runs,
 				   detail);
@@ -247,15 +264,18 @@ void
 explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
 {
 	static SpiStatement query = {
-		.sql = "SELECT s.queue, s.name, s.kind, s.since, left(s.detail, 1000), s.job_id,"
-			   " (SELECT d.id FROM jobq_internal.dead_letter d WHERE d.id = s.job_id"
-			   " AND NOT d.outdated),"
-			   " (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job),"
-			   " k.runs, least(k.since, s.since), k.capped::int::bigint"
-			   " FROM (" SCHEDULE_PROBLEMS_SQL ") s LEFT JOIN LATERAL (SELECT * FROM"
-			   " jobq_internal.schedule_streak(s.name, CASE WHEN s.job_id IS NULL"
-			   " THEN ARRAY[s.kind] ELSE '{dead,expired}' END)"
-			   " WHERE s.kind NOT IN ('paused', 'broken', 'late') OFFSET 0) k ON true",
+		.sql =
+			"SELECT s.queue, s.name, s.kind, s.since, left(s.detail, 1000), s.job_id,"
+			" (SELECT d.id FROM jobq_internal.dead_letter d WHERE d.id = s.job_id"
+			" AND NOT d.outdated),"
+			" (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job),"
+			" k.runs, least(k.since, s.since), k.capped::int::bigint,"
+			" (SELECT min(l.started) FROM jobq_internal.lease l WHERE s.last_job = ANY (l.job_ids)"
+			" AND EXISTS (SELECT FROM jobq_internal.job_command WHERE job_id = s.last_job))"
+			" FROM (" SCHEDULE_PROBLEMS_SQL ") s LEFT JOIN LATERAL (SELECT * FROM"
+			" jobq_internal.schedule_streak(s.name, CASE WHEN s.job_id IS NULL"
+			" THEN ARRAY[s.kind] ELSE '{dead,expired}' END)"
+			" WHERE s.kind NOT IN ('paused', 'broken', 'late') OFFSET 0) k ON true",
 		.expected = SPI_OK_SELECT,
 		.force_index_scan = true,
 		.nargs = 1,

@@ -204,7 +204,7 @@ problem_check_schedules(ProblemScan *scan)
 	{
 		int64 job_id = scan->list.reasons[i].job_id;
 
-		if (job_id == 0)
+		if (strcmp(scan->list.reasons[i].kind, "dead_schedule") != 0)
 			continue;
 		scan->dead_jobs = link_job_to_problem(scan->dead_jobs, job_id, i);
 		ids[n++] = Int64GetDatum(job_id);

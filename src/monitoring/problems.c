@@ -36,6 +36,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "monitoring/explain_commands.h"
 #include "monitoring/explain_handlers.h"
 #include "monitoring/explain_outboxes.h"
 #include "monitoring/explain_queue.h"
@@ -223,6 +224,7 @@ find_problems(ProblemScan *scan, bool all_queues)
 	}
 	problem_check_unrunnable_jobs(scan);
 	problem_check_lost_jobs(scan);
+	explain_command_warnings(&scan->list, scan->queue_ids, scan->scope.caller_context);
 	spi_end(&scan->scope);
 	explain_handler_problems(&scan->list, scan->queue_ids);
 	stalls_detect(&scan->stalls, scan->stats, scan->nqueues, scan->now);

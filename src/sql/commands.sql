@@ -83,3 +83,28 @@ COMMENT ON COLUMN jobq.commands.defined_by IS 'Session user that supplied the co
 COMMENT ON COLUMN jobq.commands.warnings IS
 'Number of WARNINGs that the latest attempt raised, once it has finished.';
 COMMENT ON COLUMN jobq.commands.warning IS 'The first of those warnings.';
+
+CREATE VIEW jobq_internal.command_warning AS
+SELECT q.id AS queue_id, q.name AS queue, s.name AS schedule, w.job_id, w.jobs
+FROM jobq_internal.queue q
+	LEFT JOIN jobq_internal.schedule s ON s.queue_id = q.id
+	CROSS JOIN LATERAL (
+		(SELECT c.job_id, count(*) OVER () AS jobs FROM jobq_internal.job_command c
+		WHERE q.commands = 'o' AND c.queue_id = q.id AND c.warnings > 0
+			AND NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = c.job_id)
+			AND NOT EXISTS (SELECT FROM jobq_internal.dead_letter d WHERE d.id = c.job_id)
+		ORDER BY c.check_at DESC LIMIT 1)
+		UNION ALL
+		SELECT c.job_id, 1
+		FROM (
+				SELECT o.job_id, o.state FROM (
+						SELECT job_id, instant FROM jobq_internal.schedule_run
+						WHERE schedule = s.name ORDER BY instant DESC OFFSET 0) r
+					JOIN jobq_internal.outcome o ON o.job_id = -r.job_id
+				ORDER BY r.instant DESC, o.ended DESC LIMIT 1) o
+			JOIN jobq_internal.job_command c ON c.job_id = -o.job_id
+		WHERE s.enabled AND o.state = 'c' AND c.warnings > 0) w
+WHERE q.commands IS NOT NULL AND EXISTS (
+	SELECT FROM jobq_internal.job_command c WHERE c.queue_id = q.id AND c.warnings > 0);
+COMMENT ON VIEW jobq_internal.command_warning IS
+'Internal: each queue''s latest command that finished with a WARNING. Used by problems().';

@@ -96,9 +96,18 @@ COMMENT ON VIEW jobq_internal.used_function IS
 - wrong_owner: The function''s owner lacks the role''s privileges.
 - changes_role: The function is SECURITY DEFINER and owned by a different role.';
 
+CREATE VIEW jobq_internal.needed_handler AS
+SELECT h.queue_id, q.name AS queue, q.commands, h.handler, h.role, h.confirmed
+FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
+WHERE q.commands IS DISTINCT FROM 'o' OR EXISTS (
+	SELECT FROM jobq_internal.job_command c JOIN jobq_internal.job j ON j.id = c.job_id
+	WHERE c.queue_id = q.id);
+COMMENT ON VIEW jobq_internal.needed_handler IS
+'Internal: all handlers, except those of enqueue_sql() queues that have no unfinished jobs.';
+
 CREATE VIEW jobq_internal.unconfirmed_handler AS
-SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
-	format(CASE q.commands
+SELECT DISTINCT h.queue_id, h.queue, h.handler AS function,
+	format(CASE h.commands
 		WHEN 's' THEN 'The command of queue "%1$s" cannot run because it is not confirmed for role '
 			'"%3$s". Review it in jobq.schedules, then call schedule_sql() as that role.'
 		WHEN 'o' THEN 'The commands in queue "%1$s" cannot run because they were not written by '
@@ -107,10 +116,8 @@ SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
 		ELSE 'Handlers for queue "%s" cannot run because %s is not confirmed for role "%s". '
 			'Review the function, then call set_handler() as the role that should run it, with the '
 			'name, concurrency, timeout and search_path shown in jobq.handlers.' END,
-		q.name, h.handler, h.role) AS message
-FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
-WHERE NOT h.confirmed AND (q.commands IS DISTINCT FROM 'o' OR EXISTS (
-	SELECT FROM jobq_internal.job_command c JOIN jobq_internal.job j ON j.id = c.job_id
-	WHERE c.queue_id = q.id));
+		h.queue, h.handler, h.role) AS message
+FROM jobq_internal.needed_handler h
+WHERE NOT h.confirmed;
 COMMENT ON VIEW jobq_internal.unconfirmed_handler IS
 'Internal: handlers that need confirmation before they can run. Used by problems() and adopt().';

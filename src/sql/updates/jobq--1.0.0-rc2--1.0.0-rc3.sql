@@ -546,9 +546,20 @@ FROM (SELECT DISTINCT handler AS signature, role::text, confirmed FROM jobq_inte
 		OFFSET 0) p
 	LEFT JOIN pg_roles r ON r.rolname::text = u.role;
 
+CREATE VIEW jobq_internal.needed_handler AS
+SELECT h.queue_id, q.name AS queue, q.commands, h.handler, h.role, h.confirmed
+FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
+WHERE q.commands IS DISTINCT FROM 'o' OR EXISTS (
+	SELECT FROM jobq_internal.job_command c JOIN jobq_internal.job j ON j.id = c.job_id
+	WHERE c.queue_id = q.id);
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq_internal.needed_handler');
+
+COMMENT ON VIEW jobq_internal.needed_handler IS
+'Internal: all handlers, except those of enqueue_sql() queues that have no unfinished jobs.';
+
 CREATE OR REPLACE VIEW jobq_internal.unconfirmed_handler AS
-SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
-	format(CASE q.commands
+SELECT DISTINCT h.queue_id, h.queue, h.handler AS function,
+	format(CASE h.commands
 		WHEN 's' THEN 'The command of queue "%1$s" cannot run because it is not confirmed for role '
 			'"%3$s". Review it in jobq.schedules, then call schedule_sql() as that role.'
 		WHEN 'o' THEN 'The commands in queue "%1$s" cannot run because they were not written by '
@@ -557,11 +568,9 @@ SELECT DISTINCT q.id AS queue_id, q.name AS queue, h.handler AS function,
 		ELSE 'Handlers for queue "%s" cannot run because %s is not confirmed for role "%s". '
 			'Review the function, then call set_handler() as the role that should run it, with the '
 			'name, concurrency, timeout and search_path shown in jobq.handlers.' END,
-		q.name, h.handler, h.role) AS message
-FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
-WHERE NOT h.confirmed AND (q.commands IS DISTINCT FROM 'o' OR EXISTS (
-	SELECT FROM jobq_internal.job_command c JOIN jobq_internal.job j ON j.id = c.job_id
-	WHERE c.queue_id = q.id));
+		h.queue, h.handler, h.role) AS message
+FROM jobq_internal.needed_handler h
+WHERE NOT h.confirmed;
 
 CREATE FUNCTION jobq.schedule_sql(name text, cron text, command text, payload jsonb DEFAULT '{}',
 	timezone text DEFAULT 'UTC', missed text DEFAULT 'last', jitter interval DEFAULT NULL,
@@ -657,6 +666,33 @@ COMMENT ON COLUMN jobq.commands.warnings IS
 'Number of WARNINGs that the latest attempt raised, once it has finished.';
 
 COMMENT ON COLUMN jobq.commands.warning IS 'The first of those warnings.';
+
+CREATE VIEW jobq_internal.command_warning AS
+SELECT q.id AS queue_id, q.name AS queue, s.name AS schedule, w.job_id, w.jobs
+FROM jobq_internal.queue q
+	LEFT JOIN jobq_internal.schedule s ON s.queue_id = q.id
+	CROSS JOIN LATERAL (
+		(SELECT c.job_id, count(*) OVER () AS jobs FROM jobq_internal.job_command c
+		WHERE q.commands = 'o' AND c.queue_id = q.id AND c.warnings > 0
+			AND NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = c.job_id)
+			AND NOT EXISTS (SELECT FROM jobq_internal.dead_letter d WHERE d.id = c.job_id)
+		ORDER BY c.check_at DESC LIMIT 1)
+		UNION ALL
+		SELECT c.job_id, 1
+		FROM (
+				SELECT o.job_id, o.state FROM (
+						SELECT job_id, instant FROM jobq_internal.schedule_run
+						WHERE schedule = s.name ORDER BY instant DESC OFFSET 0) r
+					JOIN jobq_internal.outcome o ON o.job_id = -r.job_id
+				ORDER BY r.instant DESC, o.ended DESC LIMIT 1) o
+			JOIN jobq_internal.job_command c ON c.job_id = -o.job_id
+		WHERE s.enabled AND o.state = 'c' AND c.warnings > 0) w
+WHERE q.commands IS NOT NULL AND EXISTS (
+	SELECT FROM jobq_internal.job_command c WHERE c.queue_id = q.id AND c.warnings > 0);
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq_internal.command_warning');
+
+COMMENT ON VIEW jobq_internal.command_warning IS
+'Internal: each queue''s latest command that finished with a WARNING. Used by problems().';
 
 COMMENT ON FUNCTION jobq.schedule IS
 'Creates or updates a schedule that enqueues jobs automatically. Returns the next run time, or NULL
