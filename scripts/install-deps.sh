@@ -204,6 +204,7 @@ need_tests()
 	need_module hypothesis
 	need_extension pgtap
 	need_extension pgaudit
+	need_extension pg_partman partman
 	need_library pgextwlist
 	need pgbouncer test -x /usr/sbin/pgbouncer
 	need prometheus-postgres-exporter test -x /usr/bin/prometheus-postgres-exporter

@@ -1,0 +1,175 @@
+# How a SQL command runs: its transactions, attempts, evidence and lifetime.
+use strict;
+use warnings;
+
+use Jobq;
+use JobqCommands;
+use JobqSession;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('main', test => 1, conf => "log_statement = none\ndeadlock_timeout = 50ms\n");
+my $me = command_user('me');
+my $gate = JobqSession->new($node);
+my $wait = 'SELECT pg_advisory_lock_shared(1)';
+
+$me->query(
+	q{CREATE TABLE t (tag text); CREATE SEQUENCE s;
+	CREATE TABLE parent (id int PRIMARY KEY);
+	CREATE TABLE child (id int REFERENCES parent DEFERRABLE INITIALLY DEFERRED)});
+sql('CREATE TABLE theirs ()');
+
+sub count { return sql("SELECT count(*) FROM t WHERE tag = '$_[0]'"); }
+sub run_schedule { return $me->query("SELECT jobq.run_schedule('$_[0]')"); }
+
+sub schedule
+{
+	my ($name, $command, $cron) = @_;
+	$cron //= '@yearly';
+	return $me->query("SELECT jobq.schedule_sql('$name', '$cron', " . quoted($command) . ')');
+}
+
+sub await_gate
+{
+	return poll_until('the command is waiting',
+		q{SELECT count(*) > 0 FROM pg_stat_activity WHERE backend_type = 'jobq command' AND wait_event = 'advisory'}
+	);
+}
+
+subtest transactions => sub {
+	like(run_command($me, $_), qr/^completed/, $_)
+	  for 'BEGIN; SELECT 1; COMMIT', 'CREATE INDEX CONCURRENTLY ON t (tag)',
+	  q{SET lock_timeout = '5s'; REINDEX TABLE CONCURRENTLY t},
+	  'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE READ ONLY; SELECT 1',
+	  'SET default_transaction_read_only = on; SELECT 1', 'DISCARD ALL', 'LISTEN a; NOTIFY a';
+	run_command($me, q{INSERT INTO t VALUES ($1 ->> 'k')}, q{'{"k": "payload"}'});
+	is(count('payload'), 1, '$1 is the payload');
+	for my $failure ('SELECT 1 / 0', 'BEGIN', 'INSERT INTO child VALUES (1)')
+	{
+		like(run_command($me, "INSERT INTO t VALUES ('undone'); $failure"), qr/^dead/, $failure);
+	}
+	is(count('undone'), 0, 'a failed command has written nothing');
+	like(run_command($me, 'SELECT pg_sleep(600)', q{timeout => '100 ms'}),
+		qr/^dead.*timed out/, 'the timeout applies');
+	for my $days (7, 365)
+	{
+		sql("ALTER ROLE me SET app.days = $days");
+		run_command($me, q{INSERT INTO t VALUES (current_setting('app.days'))});
+		is(count($days), 1, "a run sees the role's current settings");
+	}
+};
+
+subtest attempts => sub {
+	for (
+		[ 'deadlock_detected', '', undef, 4 ],
+		[ 'serialization_failure', '', undef, 4 ],
+		[ 'deadlock_detected', '', 'max_attempts => 1', 1 ],
+		[ 'deadlock_detected', q{INSERT INTO t VALUES ('x'); COMMIT;}, undef, 1 ],
+		[ 'division_by_zero', '', undef, 1 ],
+		[ 'division_by_zero', '', 'max_attempts => 2', 2 ])
+	{
+		my ($error, $first, $options, $starts) = @$_;
+		my $before = sql(q{SELECT nextval('s')});
+		my $id = start_command($me, "DO \$\$BEGIN PERFORM nextval('s'); $first RAISE $error; END\$\$",
+			$options);
+		poll_until(
+			'the job dies',
+			sub {
+				sql("SELECT jobq.promote('{$id}')");
+				return sql("SELECT state FROM jobq.job($id)") eq 'dead';
+			});
+		is(sql(q{SELECT last_value FROM s}) - $before,
+			$starts, "$error, $first " . ($options // 'by default') . ": $starts starts");
+	}
+};
+
+subtest chains => sub {
+	my $first = start_command($me, q{INSERT INTO t VALUES ('first')}, q{delay => '100 ms'});
+	is(run_command($me, q{SELECT FROM t WHERE tag = 'first'}, "after => '{$first}'"),
+		'completed|SELECT 1', 'a command waits for its dependency');
+	$first = start_command($me, 'SELECT 1 / 0', q{delay => '100 ms'});
+	like(run_command($me, 'SELECT', "after => '{$first}'"),
+		qr/^cancelled/, 'and is cancelled if that dies');
+};
+
+subtest evidence => sub {
+	my $id = start_command($me, q{DO $$BEGIN RAISE NOTICE 'before'; RAISE 'boom'; END$$});
+	like(finished($id), qr/^dead\|command failed \(SQLSTATE P0001\).*boom/s, 'the error is kept');
+	like(job_log($id), qr/before/, 'and so are the notices');
+	like(slurp_file($node->logfile), qr/ERROR:  boom.*?jobq job $id\b/s, 'the server logs it');
+
+	sql('ALTER ROLE me SET log_min_duration_statement = 0');
+	run_command($me, 'SELECT 4711');
+	like(slurp_file($node->logfile), qr/duration: .* SELECT 4711/, 'and durations');
+	sql('ALTER ROLE me RESET log_min_duration_statement');
+
+	$gate->query('SELECT pg_advisory_lock(1)');
+	$id = start_command($me, "DO \$\$BEGIN RAISE NOTICE 'half way'; END\$\$; $wait");
+	await_gate();
+	like(sql("SELECT progress FROM jobq.job($id)"), qr/half way/, 'a notice is live progress');
+	is(sql(q{SELECT usename, application_name FROM pg_stat_activity WHERE wait_event = 'advisory'}),
+		"me|jobq job $id", 'pg_stat_activity names the role and job');
+	$gate->query('SELECT pg_advisory_unlock(1)');
+	finished($id);
+
+	schedule('tidy', 'VACUUM theirs');
+	finished(run_schedule('tidy'));
+	is(problem_kinds('sql.tidy'), 'command_warning', 'a skipped table is a problem');
+	schedule('tidy', 'VACUUM t');
+	finished(run_schedule('tidy'));
+	is(problem_kinds('sql.tidy'), '', 'until a run has no warning');
+	is( $me->query(
+			q{SELECT command, result, warning LIKE '%skipping%', duration > '0' AND started_at < now()
+			FROM jobq.schedule_runs WHERE schedule = 'tidy' ORDER BY scheduled_at}),
+		qq{VACUUM theirs|"VACUUM"|t|t\nVACUUM t|"VACUUM"||t},
+		'the history shows what each run did');
+	$id = start_command($me, 'VACUUM theirs');
+	finished($id);
+	like(problem_kinds('sql@me'), qr/command_warning/, "a one-off command's warning is reported");
+	$me->query("SELECT jobq.delete_jobs('{$id}')");
+	unlike(problem_kinds('sql@me'), qr/command_warning/, 'until its job is deleted');
+};
+
+subtest 'a long run' => sub {
+	$gate->query('SELECT pg_advisory_lock(1)');
+	schedule('slow', "$wait; INSERT INTO t VALUES ('slow')", '1 second');
+	becomes(sub { problem_kinds('sql.slow') eq 'long_command' }, 'it is a problem');
+	my $waiting = run_schedule('slow');
+	like(sql("SELECT * FROM jobq.explain_job($waiting)"), qr/never overlap/, 'a manual run waits');
+	$me->query(q{SELECT jobq.unschedule('slow')});
+	like(finished($waiting), qr/^cancelled/, 'unschedule cancels that one');
+	$gate->query('SELECT pg_advisory_unlock(1)');
+	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE name = 'sql.slow'}, 'the queue goes away');
+	is(count('slow'), 1, 'after the running command has finished');
+};
+
+subtest lifetime => sub {
+	schedule('self', q{SELECT jobq.unschedule('self'); INSERT INTO t VALUES ('self')}, '1 second');
+	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE name = 'sql.self'},
+		'a command can unschedule itself');
+	is(count('self'), 1, 'and runs once');
+
+	schedule('bad', 'SELECT 1 / 0');
+	my @runs = map { my $id = run_schedule('bad'); finished($id); $id } 1 .. 3;
+	$me->query(q{SELECT jobq.alter_queue('sql.bad', keep_completed => '5 days')});
+	schedule('bad', 'SELECT 2 / 0');
+	is(sql(q{SELECT keep_completed FROM jobq.queues WHERE name = 'sql.bad'}),
+		'5 days', "redeclaring keeps the queue's settings");
+	advance_clock('31 days');
+	becomes(
+		"SELECT array_agg(job_id) = '{$runs[2]}' FROM jobq.dead_letters WHERE queue = 'sql.bad'",
+		'dead runs expire, except the latest');
+	schedule('bad', 'SELECT 3');
+	$me->query(q{SELECT jobq.redrive('sql.bad')});
+	is(finished($runs[2]), 'completed|SELECT 1', 'a redriven run uses the current text');
+	is(sql("SELECT command FROM jobq.commands WHERE job_id = $runs[2]"), 'SELECT 3', 'and says so');
+	advance_clock('62 days');
+	becomes(
+		q{SELECT count(*) = 0 FROM jobq_internal.job_command c
+		WHERE NOT EXISTS (SELECT FROM jobq.job(c.job_id))},
+		"a command's text goes away with its job");
+};
+
+verify_ok($node);
+server_alive_ok($node);
+done_testing();
