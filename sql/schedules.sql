@@ -31,6 +31,11 @@ SELECT wall('0 0 */13 * fri', 'UTC', '2026-01-01', 3);
 -- L selects the last day of the month, or the last occurrence of a weekday.
 SELECT wall('0 0 L * *', 'UTC', '2027-12-01', 4);
 SELECT wall('0 0 15,L 2 *', 'UTC', '2027-12-01', 4);
+-- pg_cron writes the last day as $, and an interval of seconds without "every".
+SELECT cron, wall(cron, 'UTC', '2028-02-01', 2)
+	FROM unnest('{0 12 $ * *,"0 0 15,$ * *",15 seconds,1 second," 2 Second ",30seconds}'::text[]) cron;
+SELECT cron, outcome(format('SELECT jobq.schedule_next(%L)', cron))
+	FROM unnest('{$ * * * *,* * * * $,* * $-1 * *,0 seconds,-5 seconds,5 seconds ago,seconds}'::text[]) cron;
 SELECT wall('0 0 * * 5L', 'UTC', '2026-01-01', 3);
 SELECT wall('0 0 * * monL,friL', 'UTC', '2026-01-01', 3);
 -- Leap days are found even when matches are decades apart.

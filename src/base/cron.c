@@ -139,7 +139,7 @@ parse_item(const char *expr_text, int field, const char *item, CronFieldValues *
 	int range_size = hi - lo + 1;
 	int step = 1;
 
-	if (field == FIELD_DAY && pg_strcasecmp(item, "L") == 0)
+	if (field == FIELD_DAY && (pg_strcasecmp(item, "L") == 0 || strcmp(item, "$") == 0))
 	{
 		result->last_day = true;
 		return;
@@ -342,6 +342,23 @@ parse_every_expression(const char *expr_text, const char *duration, CronExpr *e)
 	e->kind = CRON_EVERY;
 }
 
+/* Is this an interval in pg_cron's syntax, such as "15 seconds" or "1 second"? */
+static bool
+is_seconds_expression(const char *text)
+{
+	const char *p = text + strspn(text, SPACES);
+
+	if (!isdigit((unsigned char) *p))
+		return false;
+	p += strspn(p, "0123456789");
+	p += strspn(p, SPACES);
+	if (pg_strncasecmp(p, "second", strlen("second")) != 0)
+		return false;
+	p += strlen("second");
+	p += *p == 's' || *p == 'S';
+	return p[strspn(p, SPACES)] == '\0';
+}
+
 /*
  * Parse a fixed-width number at *p and advance *p past it. Returns -1 if there are too few digits.
  */
@@ -447,6 +464,8 @@ cron_parse(const char *text, CronExpr *e)
 	}
 	if (n > 0 && pg_strcasecmp(words[0] + (words[0][0] == '@'), "every") == 0)
 		parse_every_expression(text, n > 1 ? text + (words[1] - copy) : "", e);
+	else if (is_seconds_expression(text))
+		parse_every_expression(text, text + strspn(text, SPACES), e);
 	else if (n > 0 && pg_strcasecmp(words[0], "at") == 0)
 		parse_at_expression(text, words + 1, n - 1, e);
 	else if (n == 1 && words[0][0] == '@')

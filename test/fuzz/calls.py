@@ -34,7 +34,7 @@ WORDS = {
     "role": "fuzz_spare current_user session_user",
 }
 ARRAYS = {  # like WORDS, for arrays and for values that contain spaces
-    "cron": ("* * * * *", "30 2 L * mon-fri", "@hourly", "0 0 29 2 *", "59 23 31 12 0"),
+    "cron": ("* * * * *", "30 2 L * mon-fri", "@hourly", "0 0 29 2 *", "59 23 $ 12 0", "9 seconds"),
     "states": (
         "{ready,delayed}",
         "{dead}",
