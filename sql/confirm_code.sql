@@ -62,7 +62,7 @@ CREATE SCHEMA powerful AUTHORIZATION regress_jobq_leaver;
 GRANT CREATE ON DATABASE regress_jobq TO regress_jobq_leaver;
 CREATE FUNCTION harmless.run(jsonb) RETURNS int RETURN 1;
 CREATE FUNCTION powerful.run(jsonb) RETURNS int RETURN 2;
-SELECT jobq.set_handler('work', 'harmless.run');
+SELECT jobq.set_handler('work', 'harmless.run', on_conflict => 'replace');
 SET ROLE regress_jobq_leaver;
 DROP FUNCTION harmless.run;
 DROP SCHEMA harmless;
@@ -72,7 +72,7 @@ SELECT kind FROM jobq.problems('1 day') WHERE queue = 'work';
 
 -- A handler follows a renamed function even if an event trigger runs a nested rename.
 CREATE FUNCTION before(jsonb) RETURNS int RETURN 1;
-SELECT jobq.set_handler('work', 'before');
+SELECT jobq.set_handler('work', 'before', on_conflict => 'replace');
 CREATE FUNCTION rename_table() RETURNS event_trigger LANGUAGE plpgsql
 	AS 'BEGIN CREATE TABLE one (); ALTER TABLE one RENAME TO two; END';
 CREATE EVENT TRIGGER nested ON ddl_command_end WHEN TAG IN ('ALTER FUNCTION')

@@ -93,7 +93,7 @@ SELECT count(jobq.drop_queue(queue)) FROM jobq.queues WHERE queue LIKE 'limit%';
 
 -- A handler can take no arguments, and still follows its function through a rename.
 CREATE FUNCTION plain() RETURNS text LANGUAGE sql AS $$SELECT 'plain'$$;
-SELECT jobq.set_handler('mail', 'plain');
+SELECT jobq.set_handler('mail', 'plain', on_conflict => 'replace');
 ALTER FUNCTION plain RENAME TO bare;
 SELECT handler, usable FROM jobq.handlers WHERE queue = 'mail';
 CALL run('mail', '{"ignored": true}');
@@ -185,22 +185,22 @@ SELECT state, attempt, split_part(last_error, E'\n', 1) AS last_error,
 	FROM jobq.job(:job);
 -- A handler that exceeds its timeout fails with an error that states the limit.
 CREATE FUNCTION slow(payload jsonb) RETURNS void LANGUAGE sql AS $$SELECT pg_sleep(60)$$;
-SELECT jobq.set_handler('mail', 'slow', timeout => '50 ms');
+SELECT jobq.set_handler('mail', 'slow', timeout => '50 ms', on_conflict => 'replace');
 CALL run('mail', '{}');
 -- A handler cannot COMMIT.
 CREATE FUNCTION commits(payload jsonb) RETURNS void LANGUAGE plpgsql AS
 	$$BEGIN INSERT INTO sent VALUES ('by commit'); COMMIT; END$$;
-SELECT jobq.set_handler('mail', 'commits');
+SELECT jobq.set_handler('mail', 'commits', on_conflict => 'replace');
 CALL run('mail', '{}');
 -- A handler cannot switch roles.
 CREATE FUNCTION becomes_other(payload jsonb) RETURNS void LANGUAGE plpgsql AS $$BEGIN RESET ROLE; END$$;
-SELECT jobq.set_handler('mail', 'becomes_other');
+SELECT jobq.set_handler('mail', 'becomes_other', on_conflict => 'replace');
 CALL run('mail', '{}');
 -- A deferred constraint violation at commit fails the attempt.
 CREATE TABLE parent (id int PRIMARY KEY);
 CREATE TABLE child (id int REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
 CREATE FUNCTION orphan(payload jsonb) RETURNS void LANGUAGE sql AS $$INSERT INTO child VALUES (1)$$;
-SELECT jobq.set_handler('mail', 'orphan');
+SELECT jobq.set_handler('mail', 'orphan', on_conflict => 'replace');
 CALL run('mail', '{}');
 SELECT count(*) FROM child;
 SELECT * FROM sent;
@@ -216,11 +216,11 @@ SELECT payload, result, attempt FROM jobq.jobs WHERE queue = 'countdown' ORDER B
 -- If a handler calls complete() itself, its return value is ignored.
 CREATE FUNCTION completes(job jobq.delivery) RETURNS text LANGUAGE sql AS
 	$$SELECT 'late: ' || jobq.complete((job).job_id, (job).token, '"early"')$$;
-SELECT jobq.set_handler('mail', 'completes');
+SELECT jobq.set_handler('mail', 'completes', on_conflict => 'replace');
 CALL run('mail', '{}');
 -- A handler cannot call stop_handlers(), because it would wait for itself.
 CREATE FUNCTION stops(payload jsonb) RETURNS int LANGUAGE sql AS $$SELECT jobq.stop_handlers('0')$$;
-SELECT jobq.set_handler('mail', 'stops');
+SELECT jobq.set_handler('mail', 'stops', on_conflict => 'replace');
 CALL run('mail', '{}');
 
 -- Handlers run a group's jobs one at a time, in order, honoring on_retry.
@@ -263,7 +263,7 @@ SELECT job FROM grouped ORDER BY job;
 
 -- Handlers do not run while their queue is paused. They survive rename_queue(), and drop_queue()
 -- removes them.
-SELECT jobq.set_handler('mail', 'by_default');
+SELECT jobq.set_handler('mail', 'by_default', on_conflict => 'replace');
 SELECT jobq.pause_queue('mail');
 SELECT jobq.enqueue('mail', name => 'paused') AS job \gset
 CALL run('look', '{}');
@@ -280,7 +280,7 @@ SELECT jobq.create_queue('mail'), jobq.create_queue('letters', max_attempts => 1
 SELECT count(*) FROM jobq.handlers WHERE queue IN ('mail', 'letters');
 
 -- stop_handlers() suspends all handlers until start_handlers() is called.
-SELECT jobq.set_handler('mail', 'by_default');
+SELECT jobq.set_handler('mail', 'by_default', on_conflict => 'replace');
 SELECT jobq.stop_handlers(), jobq.stop_handlers('1 s');
 SELECT jobq.enqueue('mail') AS job \gset
 SELECT state FROM jobq.job(:job);
@@ -307,7 +307,7 @@ CREATE FUNCTION out_args(payload jsonb, OUT a int, OUT b int) LANGUAGE sql AS 'S
 CREATE FUNCTION "Odd name"(payload jsonb) RETURNS text LANGUAGE sql AS $$SELECT 'odd'$$;
 CREATE SCHEMA "My Schema";
 CREATE FUNCTION "My Schema"."f(x)"(payload jsonb) RETURNS text LANGUAGE sql AS $$SELECT 'odder'$$;
-SELECT given, outcome(format('SELECT jobq.set_handler(%L, %L)', 'mail', given))
+SELECT given, outcome(format('SELECT jobq.set_handler(%L, %L, on_conflict => ''replace'')', 'mail', given))
 	FROM unnest('{ok,public.ok,ok(jsonb),"public.ok ( pg_catalog.jsonb )",either,
 		either(jobq.delivery),none,none(jsonb),no_schema.ok,wrong,wrong(json),
 		"wrong(jsonb, int)",bare,bare(),on_row,plpgsql_call_handler,variadic_one,
@@ -316,6 +316,7 @@ SELECT given, outcome(format('SELECT jobq.set_handler(%L, %L)', 'mail', given))
 		"\"My Schema\".\"f(x)\"(jsonb)","ok(",")","","a.b.c.d","42",
 		jsonb_typeof,pg_catalog.jsonb_typeof}'::text[]) given;
 SELECT queue, handler FROM jobq.handlers WHERE queue = 'mail';
+SELECT jobq.drop_handler('mail');
 SELECT outcome('SELECT jobq.set_handler(NULL, ''ok'')');
 SELECT outcome('SELECT jobq.set_handler(''mail'', NULL)');
 SELECT outcome('SELECT jobq.set_handler(''none'', ''ok'')');
@@ -331,9 +332,9 @@ SELECT t, outcome(format('SELECT jobq.set_handler(''mail'', ''ok'', timeout => %
 SELECT outcome('SELECT jobq.drop_handler(NULL)');
 SELECT outcome('SELECT jobq.drop_handler(''none'')');
 SELECT outcome('SELECT jobq.drop_handler(''mail'', '''')');
--- Setting a handler for the same job name replaces the previous one.
+-- Replacing a handler also resets its settings.
 SELECT jobq.set_handler('mail', 'ok', concurrency => 2, timeout => '1 h'),
-	jobq.set_handler('mail', 'either(jsonb)', '*', NULL);
+	jobq.set_handler('mail', 'either(jsonb)', '*', NULL, on_conflict => 'replace');
 SELECT name, handler, concurrency, timeout FROM jobq.handlers WHERE queue = 'mail';
 -- If its function is dropped, a handler is shown as unusable and its jobs fail with an explanation.
 SELECT jobq.set_handler('letters', 'ok');
@@ -369,7 +370,7 @@ RESET ROLE;
 GRANT EXECUTE ON FUNCTION private.who TO regress_jobq_handler;
 SET ROLE regress_jobq_handler;
 SET search_path = private, public;
-SELECT jobq.set_handler('letters', 'who');
+SELECT jobq.set_handler('letters', 'who', on_conflict => 'replace');
 RESET search_path;
 RESET ROLE;
 CALL run('letters', '{}');

@@ -124,7 +124,7 @@ CREATE FUNCTION workflow(d jobq.delivery) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
 	answer record;
 BEGIN
-	IF NOT coalesce(d.steps ? 'charged', false) THEN
+	IF NOT d.steps ? 'charged' THEN
 		INSERT INTO done_parts VALUES ('charged');
 		PERFORM jobq.step(d.job_id, d.token, 'charged');
 	END IF;

@@ -6,7 +6,7 @@ SELECT jobq.create_queue('other');
 SELECT jobq.enqueue('work', '"order"') AS job \gset
 
 -- The first attempt starts with no steps. Saving a step twice follows on_conflict.
-SELECT token, steps IS NULL AS none FROM jobq.dequeue('work') \gset
+SELECT token, steps = '{}' AS none FROM jobq.dequeue('work') \gset
 SELECT :'none' AS none;
 SELECT jobq.step(:job, :token, 'charge', '{"charge": 17}');
 SELECT jobq.step(:job, :token, 'charge', '{"charge": 18}');
@@ -37,7 +37,7 @@ SELECT token, steps FROM jobq.dequeue('work') \gset
 SELECT :'steps' AS steps;
 SELECT jobq.fail(:job, :token, 'broken', retry => false);
 SELECT jobq.redrive('work', keep_steps => false);
-SELECT token, steps IS NULL AS none FROM jobq.dequeue('work') \gset
+SELECT token, steps = '{}' AS none FROM jobq.dequeue('work') \gset
 SELECT :'none' AS none;
 
 -- The number of steps, their individual size and their total size are limited.

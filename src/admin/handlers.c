@@ -19,6 +19,7 @@
 #include "utils/guc.h"
 #include "utils/timestamp.h"
 
+#include "admin/schedule_handler_names.h"
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/compat.h"
@@ -86,13 +87,46 @@ get_job_name_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * set_handler(queue, handler, name, concurrency, timeout): register a function as the handler for
- * jobs with the given name, replacing any existing handler. If name is '*', it handles all jobs
+ * Raise 42710 for an attempt to give a handler another function, unless the old function was
+ * dropped and the new one has the same name. The caller must have locked the handler's row. values
+ * are the queue ID and the job name.
+ */
+static void
+check_function_was_recreated(const QueueInfo *queue, Datum *values, const char *signature)
+{
+	static SpiStatement find = {
+		.sql = "SELECT handler FROM jobq_internal.handler WHERE queue_id = $1 AND name = $2",
+		.expected = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4OID, TEXTOID}};
+	SpiScope scope;
+	char *old;
+
+	spi_begin(&scope);
+	if (spi_run(&find, values, NULL) != 1)
+		elog(ERROR, "locked handler has disappeared");
+	MemoryContextSwitchTo(scope.caller_context);
+	old = spi_text(0, 1);
+	spi_end(&scope);
+	if (strncmp(old, signature, signature_find_args(signature) - signature + 1) != 0 ||
+		OidIsValid(function_by_signature(old, true)))
+		ereport(ERROR,
+				(errcode(ERRCODE_DUPLICATE_OBJECT),
+				 errmsg("queue \"%s\" already has handler %s for job name \"%s\"", queue->name, old,
+						TextDatumGetCString(values[1])),
+				 errhint("To run both functions, give each its own job name with the name "
+						 "argument. To replace the handler, use on_conflict => 'replace'.")));
+}
+
+/*
+ * set_handler(queue, handler, name, concurrency, timeout, on_conflict): register a function as the
+ * handler for jobs with the given name, or update its settings. If name is '*', it handles all jobs
  * that have no handler of their own. The function will run as the calling role, with the caller's
  * current search_path.
  *
  * Errors: 22004 or 22023 for an invalid argument; 42704 for an unknown queue; 42883, 42725, 42809
- * or 42P13 for an unusable function; 42501 for insufficient privileges.
+ * or 42P13 for an unusable function; 42501 for insufficient privileges; 42710 if the handler has
+ * another function.
  */
 Datum
 jobq_set_handler(PG_FUNCTION_ARGS)
@@ -103,15 +137,18 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 			   " VALUES ($1, $2, $3, $4, $5, $6, $7)"
 			   " ON CONFLICT (queue_id, name) DO UPDATE SET handler = excluded.handler,"
 			   " role = excluded.role, search_path = excluded.search_path,"
-			   " concurrency = excluded.concurrency, timeout = excluded.timeout, confirmed = true",
+			   " concurrency = excluded.concurrency, timeout = excluded.timeout, confirmed = true"
+			   " WHERE $8 = 'replace' OR ($8 = 'error' AND h.handler = excluded.handler)",
 		.expected = SPI_OK_INSERT,
-		.nargs = 7,
-		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, INT4OID, INTERVALOID}};
+		.nargs = 8,
+		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, INT4OID, INTERVALOID, TEXTOID}};
 	DbSlot *db = check_call_allowed("set_handler", CALL_WRITES);
 	QueueInfo *queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	text *name = get_job_name_arg(fcinfo, 2);
 	int concurrency = arg_int32_range(fcinfo, 3, "concurrency", 1, 1, MAX_HANDLER_CONCURRENCY);
-	Datum values[7];
+	OnConflict on_conflict = arg_on_conflict(fcinfo, 5, CONFLICT_ERROR, false);
+	const char *nulls = PG_ARGISNULL(4) ? "      n " : NULL;
+	Datum values[8];
 	char *function_name;
 	char *signature;
 	Oid function;
@@ -128,6 +165,7 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	queue_drop_lock(queue->id, ShareLock);
 	queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	queue_reject_commands(queue, "set a handler for");
+	handler_name_check_schedules(queue->id, name);
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = PointerGetDatum(name);
 	values[2] = CStringGetTextDatum(signature);
@@ -135,7 +173,14 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	values[4] = CStringGetTextDatum(GetConfigOption("search_path", false, false));
 	values[5] = Int32GetDatum(concurrency);
 	values[6] = PG_GETARG_DATUM(4);
-	(void) spi_run_standalone(&upsert, values, PG_ARGISNULL(4) ? "      n" : NULL);
+	values[7] = on_conflict == CONFLICT_ERROR ? CStringGetTextDatum("error") : PG_GETARG_DATUM(5);
+	/* An upsert that changes nothing still locks the row. */
+	if (spi_run_standalone(&upsert, values, nulls) == 0 && on_conflict == CONFLICT_ERROR)
+	{
+		check_function_was_recreated(queue, values, signature);
+		values[7] = CStringGetTextDatum("replace");
+		(void) spi_run_standalone(&upsert, values, nulls);
+	}
 	xact_call_end(false);
 	if (concurrency > jobq_max_executors)
 		ereport(NOTICE,

@@ -19,6 +19,7 @@
 
 #include "admin/queues.h"
 #include "admin/schedule_define.h"
+#include "admin/schedule_handler_names.h"
 #include "admin/schedules.h"
 #include "base/args.h"
 #include "base/clock.h"
@@ -421,6 +422,15 @@ write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz
 		scheduler_request_task(TASK_FIRE_SCHEDULES, next);
 }
 
+/* Raise 22023 if the schedule has no job_name, but is named after one of its queue's handlers. */
+static void
+check_job_name(FunctionCallInfo fcinfo, const ScheduleDefinition *def, bool lock)
+{
+	if (!def->is_command && arg_is_null(fcinfo, FIRST_OPTION_ARG))
+		schedule_name_check_handlers(DatumGetInt32(def->values[ARG_QUEUE]),
+									 PG_GETARG_TEXT_PP(ARG_NAME), lock);
+}
+
 /*
  * Create or update a schedule from the arguments of schedule(). Sets *next to its next run time, or
  * DT_NOEND if there is none. Returns false if on_conflict has kept an existing schedule.
@@ -435,11 +445,15 @@ schedule_define(DbSlot *db, FunctionCallInfo fcinfo, bool is_command, TimestampT
 	parse_schedule_args(fcinfo, &def);
 	is_kept = find_existing_schedule(&def, false, &old) && def.on_conflict == CONFLICT_KEEP;
 	*next = is_kept ? DT_NOEND : old.next_run;
-	if (is_kept || old.unchanged)
-		return !is_kept;
+	if (is_kept)
+		return false;
+	check_job_name(fcinfo, &def, false);
+	if (old.unchanged)
+		return true;
 	xact_call_begin(db);
 	queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* prevent a concurrent drop */
 	parse_schedule_args(fcinfo, &def); /* recheck: the name may now refer to another queue */
+	check_job_name(fcinfo, &def, true);
 	is_kept = find_existing_schedule(&def, true, &old) && def.on_conflict == CONFLICT_KEEP;
 	*next = is_kept ? DT_NOEND : choose_next_run(&def, &old);
 	if (!is_kept)

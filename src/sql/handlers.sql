@@ -1,11 +1,13 @@
 -- Functions and views for managing in-database handlers, which run jobs inside the server.
 
 CREATE FUNCTION jobq.set_handler(queue text, handler text, name text DEFAULT '*',
-	concurrency int DEFAULT 1, timeout interval DEFAULT NULL)
+	concurrency int DEFAULT 1, timeout interval DEFAULT NULL, on_conflict text DEFAULT 'error')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_set_handler';
 COMMENT ON FUNCTION jobq.set_handler IS
-'Registers a database function as a queue''s handler, replacing any existing handler for the same
-`name`. The function will run as your current role, with your current search_path.
+'Registers a database function as a queue''s handler. The function will run as your current role,
+with your current search_path. To change those or the other settings, register the same function
+again. A function counts as the same after a rename, or if you drop it and recreate it with another
+argument.
 
 Arguments:
 - handler: Function name or signature. The function takes no arguments, the payload as `jsonb`, or
@@ -15,8 +17,12 @@ Arguments:
   jobq.max_executors.
 - timeout: Time limit for jobs that do not set their own, 1 ms to 30 days. Default: the queue''s
   timeout, or 30 seconds if it has none.
+- on_conflict: What to do if `name` already has a handler. `error` raises 42710 unless it is the
+  same function, `replace` also accepts another function, and `keep` leaves the handler unchanged.
 
 Errors:
+- 42710 if `name` is handled by another function.
+- 22023 if a new handler has the name of one of the queue''s schedules that has no job_name.
 - 42883 if no function with that name and suitable arguments exists.
 - 42725 if the name is ambiguous.
 - 42809 if it names a procedure, aggregate or window function.

@@ -35,9 +35,10 @@ Arguments:
 Each job also receives the headers `schedule` and scheduled_at. Updating a schedule preserves its
 next run time unless `cron` or `timezone` changes.
 
-Errors: 22023 if the expression, time zone or a policy is invalid, or a one-time schedule is in the
-past; JQ004 if the payload is too large; 42501 if the name belongs to a schedule you cannot
-change; 42710 if schedule_sql() has used it.';
+Errors: 22023 if the expression, time zone or a policy is invalid, a one-time schedule is in the
+past, or job_name is missing and the queue has an in-database handler with the schedule''s name;
+JQ004 if the payload is too large; 42501 if the name belongs to a schedule you cannot change; 42710
+if schedule_sql() has used it.';
 
 CREATE FUNCTION jobq.unschedule(name text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unschedule';

@@ -839,7 +839,7 @@ class Model:
         rule, why = self.obstacle(job, worker, lease) or (None, None)
         require(not why, rule, f"{job.id} started despite being blocked by: {why}")
         require(row["payload"] == job.content.payload, 10, f"{job.id} has the wrong payload")
-        require((row["steps"] or {}) == job.steps, 20, f"{job.id} must have the steps {job.steps}")
+        require(row["steps"] == job.steps, 20, f"{job.id} must have the steps {job.steps}")
         require(row["round"] == job.round, 25, f"{job.id} must be in round {job.round}")
         left = max(self.setting(job, "max_attempts") - job.used_attempts - 1, 0)
         require(

@@ -230,7 +230,7 @@ subtest 'restore a handler whose role is missing' => sub {
 		as_owner('fourth', q{SELECT message FROM jobq.problems('0')}),
 		qr/call set_handler/,
 		'problems() suggests calling set_handler()');
-	as_owner('fourth', q{SELECT jobq.set_handler('theirs', 'who')});
+	as_owner('fourth', q{SELECT jobq.set_handler('theirs', 'who', on_conflict => 'replace')});
 	becomes(
 		"SELECT result = '\"owner\"' FROM jobq.job($id)",
 		'the job runs as the new role after set_handler()',
