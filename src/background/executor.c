@@ -9,7 +9,8 @@
  * transaction fails, we record the failed attempt in a new one (see executor_job.c).
  *
  * An executor only ever runs handlers for one role (see handler_run.c). When jobs are waiting for
- * another role's handlers, it exits so that the launcher can start a fresh process.
+ * another role's handlers, it exits so that the launcher can start a fresh process. It does the
+ * same when its role's or database's settings have been altered (see base/role_session.c).
  *
  * An executor holds no transaction or lock between jobs or while sleeping.
  *
@@ -108,7 +109,7 @@ claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 	}
 	(void) check_call_allowed("executor", CALL_CLAIMS);
 	queue = queue_by_id(slot->queue_id);
-	if (!executor_may_serve(queue) || queue->commands)
+	if (role_session_recheck_settings() || !executor_may_serve(queue) || queue->commands)
 	{
 		executor_commit_xact();
 		return 0;
@@ -200,9 +201,10 @@ run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 	queue = queue_by_id(slot->queue_id);
 	/*
 	 * Things may have changed since the claim: the queue's last handler may have been dropped, the
-	 * job may have been cancelled, or an earlier job may have failed or started a cool-down.
+	 * job may have been cancelled, an earlier job may have failed or started a cool-down, or our
+	 * role's settings may have been altered.
 	 */
-	if ((queue && handler_count(queue) == 0) ||
+	if (role_session_recheck_settings() || (queue && handler_count(queue) == 0) ||
 		(job->needs_lease_recheck && (extend_peek_status(job->job_id, job->token) != ITEM_OK ||
 									  (queue && cool_down_is_active(queue, get_group_key(job))))))
 	{
@@ -505,7 +507,8 @@ jobq_executor_main(Datum arg)
 				break;
 			continue;
 		}
-		if (need_new_process || executor_share_maybe_yield(executor.slot, true))
+		if (need_new_process || role_session_is_outdated() ||
+			executor_share_maybe_yield(executor.slot, true))
 			break;
 		/*
 		 * Once we are marked idle, any commit that adds a job will wake us. A commit that raced

@@ -109,11 +109,11 @@ handle_sigterm(int signo, siginfo_t *info, void *context)
 	errno = save_errno;
 }
 
-/* Has this executor been asked to exit? */
+/* Has this executor been asked to exit, or found that its role's settings have changed? */
 bool
 handler_run_should_exit(void)
 {
-	return got_sigterm || my_slot->exit_requested || !jobq_enabled;
+	return got_sigterm || my_slot->exit_requested || !jobq_enabled || role_session_is_outdated();
 }
 
 /* Has the shutdown grace period run out? Called from a signal handler. */

@@ -10,14 +10,22 @@
  * We therefore start by undoing the superuser's settings. Once the role is known, we apply its
  * settings and load the libraries, in the same order as a regular backend.
  *
+ * Like a session, the process never changes those settings, since a library cannot be unloaded. It
+ * must exit when they are outdated. pg_db_role_setting has no syscache to tell us so, and therefore
+ * our utility hook sends a relcache invalidation for it, which reaches every database at commit.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include "access/genam.h"
+#include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_db_role_setting.h"
 #include "miscadmin.h"
+#include "utils/fmgroids.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 
 #include "base/compat.h"
@@ -33,6 +41,18 @@ typedef struct ServerSetting
 } ServerSetting;
 
 static List *server_settings = NIL;
+
+/* The ALTER ROLE or ALTER DATABASE settings that this process has applied. */
+typedef struct AppliedSettings
+{
+	Oid role;       /* InvalidOid for the settings common to all roles */
+	char *settings; /* from read_role_settings(), or NULL if not applied yet */
+} AppliedSettings;
+
+static AppliedSettings common_settings;
+static AppliedSettings own_settings;
+static bool settings_may_have_changed = false;
+static bool settings_are_outdated = false;
 
 /* Save the server-wide settings. Must be called before connecting to a database. */
 static void
@@ -74,6 +94,36 @@ restore_server_setting(struct config_generic *variable)
 	SetConfigOption(variable->name, NULL, PGC_SUSET, PGC_S_SESSION);
 }
 
+/* Return the settings that apply_role_settings() would apply, as a palloc'd string. */
+static char *
+read_role_settings(Relation rel, Snapshot snapshot, Oid role)
+{
+	const Oid databases[] = {MyDatabaseId, InvalidOid};
+	StringInfoData buf;
+
+	initStringInfo(&buf);
+	for (int i = 0; i < lengthof(databases); i++)
+	{
+		ScanKeyData keys[2];
+		SysScanDesc scan;
+		HeapTuple tuple;
+		Datum config = 0;
+		bool isnull = true;
+
+		ScanKeyInit(&keys[0], Anum_pg_db_role_setting_setdatabase, BTEqualStrategyNumber, F_OIDEQ,
+					ObjectIdGetDatum(databases[i]));
+		ScanKeyInit(&keys[1], Anum_pg_db_role_setting_setrole, BTEqualStrategyNumber, F_OIDEQ,
+					ObjectIdGetDatum(role));
+		scan = systable_beginscan(rel, DbRoleSettingDatidRolidIndexId, true, snapshot, 2, keys);
+		if (HeapTupleIsValid(tuple = systable_getnext(scan)))
+			config = heap_getattr(tuple, Anum_pg_db_role_setting_setconfig, RelationGetDescr(rel),
+								  &isnull);
+		appendStringInfoString(&buf, isnull ? "{}" : OidOutputFunctionCall(F_ARRAY_OUT, config));
+		systable_endscan(scan);
+	}
+	return buf.data;
+}
+
 /*
  * Apply a role's ALTER ROLE settings, both database-specific and global. If role is InvalidOid,
  * apply the settings common to all roles, including those from ALTER DATABASE. Must be called in a
@@ -84,7 +134,11 @@ apply_role_settings(Oid role)
 {
 	Relation rel = table_open(DbRoleSettingRelationId, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetCatalogSnapshot(DbRoleSettingRelationId));
+	AppliedSettings *applied = OidIsValid(role) ? &own_settings : &common_settings;
 
+	applied->role = role;
+	applied->settings =
+		MemoryContextStrdup(TopMemoryContext, read_role_settings(rel, snapshot, role));
 	ApplySetting(snapshot, MyDatabaseId, role, rel,
 				 OidIsValid(role) ? PGC_S_DATABASE_USER : PGC_S_DATABASE);
 	ApplySetting(snapshot, InvalidOid, role, rel, OidIsValid(role) ? PGC_S_USER : PGC_S_GLOBAL);
@@ -94,7 +148,8 @@ apply_role_settings(Oid role)
 
 /*
  * Undo the per-role settings of the superuser that we connected as. They might, for example,
- * disable auditing.
+ * disable auditing. The database's settings may have changed since we connected, so we reapply
+ * those too.
  */
 static void
 reset_superuser_settings(void)
@@ -105,11 +160,18 @@ reset_superuser_settings(void)
 	background_worker_begin_xact();
 	variables = guc_variables_compat(&n);
 	for (int i = 0; i < n; i++)
-		if (variables[i]->source == PGC_S_USER || variables[i]->source == PGC_S_DATABASE_USER)
+		if (variables[i]->source >= PGC_S_GLOBAL && variables[i]->source <= PGC_S_DATABASE_USER)
 			restore_server_setting(variables[i]);
 	apply_role_settings(InvalidOid);
 	CommitTransactionCommand();
 	MemoryContextSwitchTo(TopMemoryContext);
+}
+
+static void
+on_relcache_invalidation(Datum arg, Oid relid)
+{
+	if (relid == DbRoleSettingRelationId || !OidIsValid(relid))
+		settings_may_have_changed = true;
 }
 
 /*
@@ -130,6 +192,7 @@ role_session_connect(void)
 
 	save_server_settings();
 	background_worker_connect(InvalidOid, fixed, lengthof(fixed));
+	CacheRegisterRelcacheCallback(on_relcache_invalidation, (Datum) 0);
 	reset_superuser_settings();
 }
 
@@ -146,6 +209,54 @@ role_session_start(Oid role)
 	apply_role_settings(role);
 	background_worker_set_role(role);
 	process_session_preload_libraries();
+}
+
+/* Called after ALTER ROLE or ALTER DATABASE ... SET or RESET, in any database. */
+void
+role_session_settings_altered(void)
+{
+	CacheInvalidateRelcacheByRelid(DbRoleSettingRelationId);
+}
+
+static bool
+settings_differ(const AppliedSettings *applied)
+{
+	Relation rel;
+	Snapshot snapshot;
+	bool differ;
+
+	if (applied->settings == NULL)
+		return false;
+	rel = table_open(DbRoleSettingRelationId, AccessShareLock);
+	snapshot = RegisterSnapshot(GetCatalogSnapshot(DbRoleSettingRelationId));
+	differ = strcmp(applied->settings, read_role_settings(rel, snapshot, applied->role)) != 0;
+	UnregisterSnapshot(snapshot);
+	table_close(rel, AccessShareLock);
+	return differ;
+}
+
+/*
+ * Check whether a new process would get other settings than ours. Changes for other roles and
+ * databases don't count. Must be called in a transaction, and is nearly free unless somebody has
+ * altered a setting.
+ */
+bool
+role_session_recheck_settings(void)
+{
+	if (unlikely(settings_may_have_changed))
+	{
+		settings_may_have_changed = false;
+		settings_are_outdated |=
+			settings_differ(&common_settings) || settings_differ(&own_settings);
+	}
+	return settings_are_outdated;
+}
+
+/* Has role_session_recheck_settings() returned true? Can be called outside a transaction. */
+bool
+role_session_is_outdated(void)
+{
+	return settings_are_outdated;
 }
 
 /*

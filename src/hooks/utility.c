@@ -18,6 +18,7 @@
 #include "admin/adopt.h"
 #include "admin/role_commands.h"
 #include "background/database_commands.h"
+#include "base/role_session.h"
 #include "hooks/function_renames.h"
 #include "hooks/owner_grants.h"
 #include "hooks/owner_guard.h"
@@ -129,6 +130,8 @@ process_utility(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 	if (tag == T_ReassignOwnedStmt || tag == T_DropOwnedStmt || tag == T_AlterOwnerStmt ||
 		tag == T_CreateFunctionStmt)
 		role_commands_post_utility(pstmt->utilityStmt);
+	if (tag == T_AlterRoleSetStmt || tag == T_AlterDatabaseSetStmt)
+		role_session_settings_altered();
 	if (OidIsValid(copy_relid) && completion && completion->nprocessed > 0)
 		adopt_detect_restore(copy_relid);
 	if (tag == T_CreateSubscriptionStmt || tag == T_AlterSubscriptionStmt)

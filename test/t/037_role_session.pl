@@ -90,6 +90,47 @@ subtest "handlers use their role's settings" => sub {
 	is(in_handler('reader', 'SELECT 1'), '1', "a read-only role's jobs can still complete");
 };
 
+subtest 'the next job sees altered settings' => sub {
+	my $look = q{SELECT current_setting('my.days', true)};
+	my $pid = 'SELECT pg_backend_pid()';
+
+	role('busy');
+	sql('CREATE DATABASE elsewhere');
+	in_handler('busy', 'SELECT 1');
+	for (
+		[ 'ROLE ALL SET my.days = 1', 1 ],
+		[ 'DATABASE postgres SET my.days = 2', 2 ],
+		[ 'ROLE busy SET my.days = 3', 3 ],
+		[ 'ROLE busy IN DATABASE postgres SET my.days = 4', 4 ],
+		[ 'ROLE busy IN DATABASE postgres RESET ALL', 3 ],
+		[ 'ROLE busy RESET my.days', 2 ],
+		[ 'DATABASE postgres RESET my.days', 1 ])
+	{
+		sql("ALTER $_->[0]", 'elsewhere');
+		is(in_handler('busy', $look), $_->[1], "ALTER $_->[0], in a database without jobq");
+	}
+
+	my $before = in_handler('busy', $pid);
+	sql(q{BEGIN; ALTER ROLE busy SET my.days = 5; ROLLBACK});
+	sql(q{SET ROLE plain; ALTER ROLE plain SET work_mem = '9MB'; ALTER ROLE plain RESET work_mem});
+	sql(q{ALTER DATABASE elsewhere SET my.days = 6});
+	is(in_handler('busy', $pid),
+		$before, 'rollbacks and unrelated changes leave the executor running');
+
+	# Fast jobs are prefetched. One in the middle of the backlog alters the role.
+	sql(q{CREATE FUNCTION set_work_mem() RETURNS text LANGUAGE sql
+			AS $$ALTER ROLE busy SET work_mem = '11MB'; SELECT 'altered'$$;
+		SELECT jobq.enqueue('busy', to_jsonb(CASE n
+			WHEN 150 THEN $$SELECT set_work_mem()$$ ELSE $$SHOW work_mem$$ END), name => n::text)
+		FROM generate_series(1, 300) n});
+	poll_until('the backlog is done', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)');
+	is( sql(q{SELECT result #>> '{}', count(*), max(attempt) FROM jobq.jobs
+			WHERE queue = 'busy' AND name IS NOT NULL GROUP BY 1 ORDER BY min(job_id)}),
+		"5MB|149|1\naltered|1|1\n11MB|150|1",
+		'prefetched jobs see the change, and lose no attempt');
+	sql('ALTER ROLE ALL RESET my.days');
+};
+
 subtest 'a read-only database' => sub {
 	my $insert = 'INSERT INTO account VALUES (1) RETURNING 1';
 	local $ENV{PGOPTIONS} = '-c default_transaction_read_only=off';
