@@ -53,7 +53,6 @@
 #include "shmem/test_clock.h"
 #include "transaction/xact.h"
 
-#define HANDLER_WAIT_MS 1000
 /* Maximum sleep time while ready jobs are held back by a limit or a lock. */
 #define THROTTLED_SLEEP_MS 1000
 /* Delay before starting another executor while the database is read-only. */
@@ -338,24 +337,10 @@ run_job(ExecutorJob *job, QueueSlot *slot)
 	return true;
 }
 
-/* Wait until the handler is below its concurrency limit. Returns false if we must exit. */
-static bool
-wait_for_handler_capacity(ExecutorJob *job)
-{
-	if (job->handler_id == 0)
-		return true;
-	while (!executor_slot_acquire_handler(executor.slot, job->handler_id, job->concurrency))
-	{
-		if (handler_run_should_exit())
-			return false;
-		job->needs_lease_recheck = true;
-		executor_sleep(HANDLER_WAIT_MS);
-		executor_extend_lease(job);
-	}
-	return true;
-}
-
-/* Claim a batch of jobs from a queue and run them. Returns false if nothing was claimed. */
+/*
+ * Claim a batch of jobs from the queue that we are assigned to, run them, and release the queue.
+ * Returns false if nothing was claimed.
+ */
 static bool
 claim_and_run_jobs(QueueSlot *slot)
 {
@@ -376,21 +361,23 @@ claim_and_run_jobs(QueueSlot *slot)
 		job->needs_lease_recheck = i > 0;
 		if (i > 0)
 			executor_slot_begin_job(executor.slot, job->job_id);
-		if (!wait_for_handler_capacity(job))
+		/* The claim acquired the first job's handler, but a group's later jobs may need another. */
+		if (job->handler_id && !executor_slot_acquire_handler(job->handler_id, job->concurrency))
 			break;
 		executor_extend_lease(job);
 		while (!run_job(job, slot) && !handler_run_should_exit())
 			;
-		if (job->handler_id)
-			executor_slot_release_handler(executor.slot);
 		claim_size_record_run(slot->queue_id, start_time);
 		background_worker_reload_config();
 	}
-	/* If we stopped early in order to exit, release the jobs that we didn't get to. */
+	/* If we stopped early, release the jobs that we didn't get to. */
 	for (int i = 0; i < n; i++)
 		if (!jobs[i].done)
 			executor_fail_or_release(&jobs[i], NULL);
 	executor.may_have_leases = false;
+	executor_slot_release_queue(executor.slot);
+	if (n > 0 && jobs[0].concurrency != INT_MAX)
+		executor_slot_wake_all(MyDatabaseId); /* others may have passed over this handler's jobs */
 	MemoryContextSwitchTo(old);
 	return n > 0;
 }
@@ -430,7 +417,6 @@ serve_next_queue(void)
 		executor.db->last_served_queue_slot = slot - jobq_queues;
 		handler_run_set_watchdog(true);
 		did_work = claim_and_run_jobs(slot);
-		executor_slot_release_queue(executor.slot);
 		if (did_work)
 			break;
 	}

@@ -193,11 +193,8 @@ read_claimed_jobs(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 		if (handler == NULL)
 			continue; /* find_handler() will fail the attempt later */
 		job->time_limit = handler_time_limit(handler, queue, job->timeout_usecs);
-		if (multiple_handlers)
-		{
-			job->handler_id = handler->id;
-			job->concurrency = handler->concurrency;
-		}
+		job->handler_id = handler->id;
+		job->concurrency = multiple_handlers ? handler->concurrency : INT_MAX;
 	}
 	MemoryContextSwitchTo(old);
 	ExecDropSingleTupleTableSlot(slot);
@@ -240,6 +237,9 @@ executor_claim(QueueInfo *queue, int max_jobs, ExecutorJob **jobs)
 	Tuplestorestate *store = tuplestore_begin_heap(false, false, work_mem);
 	int n;
 
+	/* A parallel group's jobs would lose their position if we had to release them. */
+	if (queue_is_parallel(queue) && handler_count(queue) > 1)
+		request.group_batch = 1;
 	/* An extension update can add columns while we are running. */
 	executor.delivery_desc = lookup_rowtype_tupdesc_copy(handler_delivery_type(), -1);
 	MemoryContextSwitchTo(old);

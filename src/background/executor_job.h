@@ -19,8 +19,8 @@ typedef struct ExecutorJob
 	Datum *values; /* the job as a row of type delivery_desc */
 	bool *nulls;
 	int64 timeout_usecs; /* per-job timeout, or 0 if there is none */
-	uint32 handler_id;   /* 0 if the queue has only one handler */
-	int concurrency;     /* the handler's concurrency limit */
+	uint32 handler_id;   /* 0 if the job has no handler */
+	int concurrency;     /* the handler's limit, or INT_MAX if the queue's limit enforces it */
 	/* How long the handler may run. This is always shorter than the lease. */
 	HandlerTimeLimit time_limit;
 	bool needs_lease_recheck; /* lease may have changed since the claim */

@@ -586,7 +586,15 @@ count_groups_ahead(ExplainJobState *es, const Ticket *ticket)
 		store_ready_scan(&scan, ready, es->snapshot, ticket->queue_id, ticket->lane,
 						 ticket->priority, lo, Min(hi, ticket->seq - 1));
 		while (n <= MAX_GROUPS_COUNTED && store_scan_next(&scan))
-			n++;
+		{
+			int64 seq = DatumGetInt64(slot_value(scan.slot, Anum_ready_seq));
+			bool counted = false;
+
+			/* The intervals can overlap. */
+			for (int j = 0; j < i; j++)
+				counted |= cursor.open_intervals[j].lo <= seq && seq <= cursor.open_intervals[j].hi;
+			n += !counted;
+		}
 		store_scan_end(&scan);
 	}
 	store_close(ready);

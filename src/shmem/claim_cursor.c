@@ -389,6 +389,41 @@ claim_cursor_finish(QueueSlot *slot, CursorScan *scan)
 	LWLockRelease(&slot->cursor_lock);
 }
 
+/*
+ * Keep lo..hi open, because an executor's scan has passed over one handler's tickets in that range.
+ * The tag identifies the handler. Call this before claim_cursor_finish().
+ *
+ * Each tag has a single interval, which we widen as needed. Other tickets within its bounds are
+ * covered by other intervals, so an executor that cannot run the handler need not scan it.
+ */
+void
+claim_cursor_set_aside(QueueSlot *slot, const CursorScan *scan, uint32 tag, int64 lo, int64 hi)
+{
+	ClaimCursor *cursor;
+
+	Assert(tag != 0 && lo <= hi);
+
+	if (scan->cursor == NULL)
+		return;
+	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
+	cursor = find_copied_cursor(slot, scan);
+	for (int i = 0; cursor != NULL && i < cursor->nopen; i++)
+	{
+		CursorInterval *s = &cursor->open_intervals[i];
+
+		if (s->tag != tag)
+			continue;
+		lo = Min(lo, s->lo);
+		hi = Max(hi, s->hi);
+		/* It needs a new ID, or a claim that scanned the old bounds would remove it. */
+		remove_open_interval(cursor, s);
+		break;
+	}
+	if (cursor != NULL)
+		add_open_interval(cursor, lo, hi)->tag = tag;
+	LWLockRelease(&slot->cursor_lock);
+}
+
 /* Return Min(lo + width - 1, limit), guarding against overflow. */
 static int64
 range_end(int64 lo, int64 width, int64 limit)

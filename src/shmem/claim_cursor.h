@@ -48,6 +48,8 @@ extern bool claim_cursor_next_priority(QueueSlot *slot, int32 queue_id, int lane
 extern bool claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority,
 							  CursorScan *scan);
 extern void claim_cursor_finish(QueueSlot *slot, CursorScan *scan);
+extern void claim_cursor_set_aside(QueueSlot *slot, const CursorScan *scan, uint32 tag, int64 lo,
+								   int64 hi);
 extern bool claim_cursor_reserve(CursorRange *range, int64 njobs);
 extern void claim_cursor_release(CursorRange *range);
 extern bool claim_cursor_covers_lane(QueueSlot *slot, int lane, uint32 *inval_count);

@@ -244,41 +244,50 @@ executor_slot_release_queue(int slot)
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
-/*
- * Register this executor as running one of its queue's handlers. Returns false if the handler is
- * already at its concurrency limit. Our latch will be set when another executor releases the
- * handler.
- */
-bool
-executor_slot_acquire_handler(int slot, uint32 handler, int concurrency)
+/* Count the other executors that hold a handler of our queue. Requires executor_lock. */
+static int
+count_handler_users(uint32 handler)
 {
-	int nrunning = 0;
+	int n = 0;
 
-	Assert(my_slot == &jobq_executors[slot]);
+	Assert(LWLockHeldByMe(&jobq_shared->executor_lock));
 
-	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	for (int i = 0; i < jobq_max_executors; i++)
 	{
 		ExecutorSlot *e = &jobq_executors[i];
 
-		nrunning += i != slot && e->db_oid == MyDatabaseId &&
-					e->queue_id == jobq_executors[slot].queue_id && e->handler_id == handler;
+		n += e != my_slot && e->db_oid == MyDatabaseId && e->queue_id == my_slot->queue_id &&
+			 e->handler_id == handler;
 	}
-	if (nrunning < concurrency)
-		jobq_executors[slot].handler_id = handler;
-	LWLockRelease(&jobq_shared->executor_lock);
-	return nrunning < concurrency;
+	return n;
 }
 
-void
-executor_slot_release_handler(int slot)
+/* Do other executors use up the concurrency limit of one of our queue's handlers? */
+bool
+executor_slot_handler_is_saturated(uint32 handler, int concurrency)
 {
-	Assert(my_slot == &jobq_executors[slot]);
+	bool saturated;
 
-	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	jobq_executors[slot].handler_id = 0;
+	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
+	saturated = count_handler_users(handler) >= concurrency;
 	LWLockRelease(&jobq_shared->executor_lock);
-	executor_slot_wake_all(MyDatabaseId); /* others may be waiting for this handler */
+	return saturated;
+}
+
+/*
+ * Count this executor toward a handler's concurrency limit, until it acquires another handler or
+ * releases its queue. Returns false if the handler is already at its limit.
+ */
+bool
+executor_slot_acquire_handler(uint32 handler, int concurrency)
+{
+	if (my_slot->handler_id == handler)
+		return true;
+	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
+	if (count_handler_users(handler) < concurrency)
+		my_slot->handler_id = handler;
+	LWLockRelease(&jobq_shared->executor_lock);
+	return my_slot->handler_id == handler;
 }
 
 /*

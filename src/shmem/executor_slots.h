@@ -31,8 +31,8 @@ extern ExecutorSlotCount executor_slot_count(Oid db_oid);
 /* Called by an executor on its own slot */
 extern bool executor_slot_attach(int slot, int64 key);
 extern void executor_slot_release_queue(int slot);
-extern bool executor_slot_acquire_handler(int slot, uint32 handler, int concurrency);
-extern void executor_slot_release_handler(int slot);
+extern bool executor_slot_handler_is_saturated(uint32 handler, int concurrency);
+extern bool executor_slot_acquire_handler(uint32 handler, int concurrency);
 extern void executor_slot_begin_job(int slot, int64 job_id);
 
 /* Callable from any process */

@@ -33,6 +33,7 @@
 #include "jobs/claims/claim.h"
 #include "jobs/claims/due_ticket.h"
 #include "jobs/claims/expired_lease.h"
+#include "jobs/claims/handler_filter.h"
 #include "jobs/groups/group_lease.h"
 #include "jobs/groups/parallel_claim.h"
 #include "shmem/claim_cursor.h"
@@ -78,6 +79,12 @@ static const JobqLane lane_orders[][NUM_LANES] = {
 /* With aging, every Nth claim starts with the oldest ticket, regardless of priority. */
 #define AGING_CLAIM_INTERVAL 8
 
+/* How many tickets an executor passes over before it first saves its progress in the cursor */
+#define SKIPS_PER_SCAN 1000
+
+/* How many tickets an executor passes over just to fill up its batch */
+#define SKIPS_PER_BATCH 64
+
 #define BEFORE_FIRST_PRIORITY (PG_INT16_MIN - 1)
 
 /*
@@ -106,6 +113,7 @@ typedef struct ClaimState
 	bool group_deferred;         /* we hold a group's ticket but got none of its jobs */
 	SuspectQuota *suspect_quota; /* NULL to treat suspects like any other job */
 	bool skipped_suspect;        /* we found a suspect that exceeds the quota */
+	HandlerFilter *handlers;     /* NULL unless an executor claims for several handlers */
 } ClaimState;
 
 static bool
@@ -326,6 +334,84 @@ scan_lane(ClaimState *claim, int lane, CursorScan *scan)
 		scan->tail_exhausted = !stop;
 	}
 	store_release_snapshot(snapshot);
+}
+
+/*
+ * Like scan_range(), but pass over the tickets that claim->handlers rejects. Also returns true once
+ * the filter has rejected max_skips tickets.
+ */
+static bool
+scan_range_for_handler(ClaimState *claim, const CursorScan *scan, Snapshot snapshot, int64 lo,
+					   int64 hi, int64 max_skips, int64 *last_seq)
+{
+	StoreScan s;
+	bool stop = false;
+
+	store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, scan->lane, scan->priority, lo,
+					 hi);
+	while (!stop && store_scan_next(&s))
+	{
+		Ticket ticket;
+
+		CHECK_FOR_INTERRUPTS();
+		store_ticket_read(TABLE_READY, s.slot, &ticket);
+		*last_seq = ticket.seq;
+		/* A second caller of try_claim_ticket() would keep it from being inlined. */
+		if (handler_filter_accepts(claim->handlers, &claim->group.tables, snapshot, &ticket,
+								   claim->nclaimed > 0))
+			stop = scan_range(claim, scan->lane, scan->priority, snapshot, ticket.seq, ticket.seq,
+							  last_seq);
+		else
+			stop = claim->handlers->nskipped >= (claim->nclaimed > 0 ? SKIPS_PER_BATCH : max_skips);
+	}
+	store_scan_end(&s);
+	return stop;
+}
+
+/*
+ * Like scan_lane(), but claim only for a handler that is below its concurrency limit, and advance
+ * the cursor. If we get any jobs, the claim ends with this lane.
+ *
+ * The cursor cannot advance if many tickets were published during a scan, so we cross a long
+ * backlog in several scans. Their length doubles, so that we finish even if no progress is saved.
+ */
+static pg_noinline void
+scan_lane_for_handler(ClaimState *claim, int lane, CursorScan *scan)
+{
+	QueueSlot *slot = claim->queue->slot;
+	int64 max_skips = scan->cursor ? SKIPS_PER_SCAN : PG_INT64_MAX;
+	bool stop;
+
+	scan->lane = lane; /* not set if there is no cursor */
+	do
+	{
+		Snapshot snapshot = store_get_snapshot();
+
+		stop = false;
+		handler_filter_begin_scan(claim->handlers, scan);
+		while (!stop && scan->nscanned < scan->nopen)
+		{
+			CursorInterval *part = &scan->open_intervals[scan->nscanned];
+
+			stop = scan_range_for_handler(claim, scan, snapshot, part->lo, part->hi, max_skips,
+										  &scan->partial_last_seq);
+			if (!stop)
+			{
+				scan->nscanned++;
+				scan->partial_last_seq = PG_INT64_MIN;
+			}
+		}
+		stop = stop || scan_range_for_handler(claim, scan, snapshot, scan->start_seq, PG_INT64_MAX,
+											  max_skips, &scan->tail_last_seq);
+		scan->tail_exhausted = !stop;
+		store_release_snapshot(snapshot);
+		handler_filter_end_scan(claim->handlers, scan);
+		claim_cursor_finish(slot, scan);
+		if (claim->nclaimed > 0)
+			claim->max_jobs = claim->nclaimed;
+		max_skips = saturating_mul(max_skips, 2);
+	} while (stop && claim->nclaimed < claim->max_jobs && scan->cursor &&
+			 claim_cursor_find(slot, lane, scan->priority, scan));
 }
 
 static void
@@ -569,6 +655,11 @@ scan_and_advance_cursor(ClaimState *claim, int lane, CursorScan *scan)
 {
 	bool advance_cursor = !claim->probe_only && claim->queue->slot && !xact_is_test;
 
+	if (unlikely(claim->handlers))
+	{
+		scan_lane_for_handler(claim, lane, scan);
+		return;
+	}
 	if (unlikely(scan->contended) && advance_cursor && scan_reserved_ranges(claim, lane, scan))
 		return;
 	scan_lane(claim, lane, scan);
@@ -704,8 +795,13 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	claim.max_jobs = request->max_jobs;
 	claim.group_filter = request->group_filter;
 	claim.priority_bound = request->priority_bound;
-	claim.single_lease = request->executor_key != 0;
-	claim.suspect_quota = request->executor_key ? NULL : &quota;
+	if (likely(request->executor_key == 0))
+		claim.suspect_quota = &quota;
+	else
+	{
+		claim.single_lease = true;
+		claim.handlers = handler_filter_create(claim.queue);
+	}
 	claim.tickets = tickets;
 	claim.budget = request->budget;
 	claim.group.queue = claim.queue;
