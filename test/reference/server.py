@@ -38,13 +38,14 @@ COLUMNS = {
     **dict.fromkeys(["run_now", "delete_jobs"], "job_id, status"),
 }
 
-# The client libraries' claim has no default arguments, and returns its jobs as JSON.
+# The client libraries' claim has no default arguments, and returns its jobs as JSON, in which a
+# job without steps has null.
 CLAIM_ARGUMENTS = (
     "max_jobs lease worker wait group_batch groups max_each max_bytes group_batch_each".split()
 )
 CLAIM_COLUMNS = f"{DELIVERY}, last_wait"
-CLAIM_ROWS = """(SELECT (j ->> 0)::bigint, (j ->> 1)::bigint, j -> 3, j -> 4, j -> 5, j -> 11,
-        j -> 16, rtrim(j ->> 17, ' 0123456789')
+CLAIM_ROWS = """(SELECT (j ->> 0)::bigint, (j ->> 1)::bigint, j -> 3, j -> 4, j -> 5,
+        coalesce(nullif(j -> 11, 'null'), '{{}}'), j -> 16, rtrim(j ->> 17, ' 0123456789')
     FROM jsonb_array_elements({}::jsonb - 0) j) AS jobs ({})"""
 
 # This query reads internal tables, but only to decide when to compare. It ignores two kinds of
