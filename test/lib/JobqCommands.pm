@@ -8,7 +8,7 @@ use Exporter 'import';
 use Jobq;
 use JobqSession;
 
-our @EXPORT = qw(command_user start_command finished run_command job_log problem_kinds quoted);
+our @EXPORT = qw(command_user start_command finished outcome_of hurry job_log problem_kinds quoted);
 
 # Returns a string as a SQL literal.
 sub quoted
@@ -43,15 +43,25 @@ sub finished
 	return sql("SELECT state, coalesce(result #>> '{}', last_error) FROM jobq.job($id)");
 }
 
-sub run_command
+# Like start_command(), but waits, and returns the same as finished().
+sub outcome_of
 {
 	return finished(start_command(@_));
+}
+
+# Starts a job now if it is waiting for a retry, and returns true if it has finished.
+sub hurry
+{
+	my ($id) = @_;
+	return sql(
+		qq{SELECT (SELECT count(*) FROM jobq.run_now('{$id}') WHERE state = 'delayed') = 0
+			AND state IN ('completed', 'dead', 'cancelled') FROM jobq.job($id)}) eq 't';
 }
 
 sub job_log
 {
 	my ($id) = @_;
-	return sql("SELECT line FROM jobq.job_log($id)");
+	return sql("SELECT line #>> '{}' FROM jobq.job_log($id)");
 }
 
 # Returns the distinct kinds that problems() reports for a queue, separated by spaces.

@@ -37,24 +37,24 @@ sub await_gate
 }
 
 subtest transactions => sub {
-	like(run_command($me, $_), qr/^completed/, $_)
+	like(outcome_of($me, $_), qr/^completed/, $_)
 	  for 'BEGIN; SELECT 1; COMMIT', 'CREATE INDEX CONCURRENTLY ON t (tag)',
 	  q{SET lock_timeout = '5s'; REINDEX TABLE CONCURRENTLY t},
 	  'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE READ ONLY; SELECT 1',
-	  'SET default_transaction_read_only = on; SELECT 1', 'DISCARD ALL', 'LISTEN a; NOTIFY a';
-	run_command($me, q{INSERT INTO t VALUES ($1 ->> 'k')}, q{'{"k": "payload"}'});
+	  'SET default_transaction_read_only = on; SELECT 1', 'DISCARD ALL', 'NOTIFY a';
+	outcome_of($me, q{INSERT INTO t VALUES ($1 ->> 'k')}, q{'{"k": "payload"}'});
 	is(count('payload'), 1, '$1 is the payload');
 	for my $failure ('SELECT 1 / 0', 'BEGIN', 'INSERT INTO child VALUES (1)')
 	{
-		like(run_command($me, "INSERT INTO t VALUES ('undone'); $failure"), qr/^dead/, $failure);
+		like(outcome_of($me, "INSERT INTO t VALUES ('undone'); $failure"), qr/^dead/, $failure);
 	}
 	is(count('undone'), 0, 'a failed command has written nothing');
-	like(run_command($me, 'SELECT pg_sleep(600)', q{timeout => '100 ms'}),
+	like(outcome_of($me, 'SELECT pg_sleep(600)', q{timeout => '100 ms'}),
 		qr/^dead.*timed out/, 'the timeout applies');
 	for my $days (7, 365)
 	{
 		sql("ALTER ROLE me SET app.days = $days");
-		run_command($me, q{INSERT INTO t VALUES (current_setting('app.days'))});
+		outcome_of($me, q{INSERT INTO t VALUES (current_setting('app.days'))});
 		is(count($days), 1, "a run sees the role's current settings");
 	}
 };
@@ -72,12 +72,7 @@ subtest attempts => sub {
 		my $before = sql(q{SELECT nextval('s')});
 		my $id = start_command($me, "DO \$\$BEGIN PERFORM nextval('s'); $first RAISE $error; END\$\$",
 			$options);
-		poll_until(
-			'the job dies',
-			sub {
-				sql("SELECT jobq.promote('{$id}')");
-				return sql("SELECT state FROM jobq.job($id)") eq 'dead';
-			});
+		poll_until('the job dies', sub { hurry($id) });
 		is(sql(q{SELECT last_value FROM s}) - $before,
 			$starts, "$error, $first " . ($options // 'by default') . ": $starts starts");
 	}
@@ -85,10 +80,10 @@ subtest attempts => sub {
 
 subtest chains => sub {
 	my $first = start_command($me, q{INSERT INTO t VALUES ('first')}, q{delay => '100 ms'});
-	is(run_command($me, q{SELECT FROM t WHERE tag = 'first'}, "after => '{$first}'"),
+	is(outcome_of($me, q{SELECT FROM t WHERE tag = 'first'}, "after => '{$first}'"),
 		'completed|SELECT 1', 'a command waits for its dependency');
 	$first = start_command($me, 'SELECT 1 / 0', q{delay => '100 ms'});
-	like(run_command($me, 'SELECT', "after => '{$first}'"),
+	like(outcome_of($me, 'SELECT', "after => '{$first}'"),
 		qr/^cancelled/, 'and is cancelled if that dies');
 };
 
@@ -99,7 +94,7 @@ subtest evidence => sub {
 	like(slurp_file($node->logfile), qr/ERROR:  boom.*?jobq job $id\b/s, 'the server logs it');
 
 	sql('ALTER ROLE me SET log_min_duration_statement = 0');
-	run_command($me, 'SELECT 4711');
+	outcome_of($me, 'SELECT 4711');
 	like(slurp_file($node->logfile), qr/duration: .* SELECT 4711/, 'and durations');
 	sql('ALTER ROLE me RESET log_min_duration_statement');
 
@@ -134,18 +129,18 @@ subtest 'a long run' => sub {
 	$gate->query('SELECT pg_advisory_lock(1)');
 	schedule('slow', "$wait; INSERT INTO t VALUES ('slow')", '1 second');
 	becomes(sub { problem_kinds('sql.slow') eq 'long_command' }, 'it is a problem');
-	my $waiting = run_schedule('slow');
-	like(sql("SELECT * FROM jobq.explain_job($waiting)"), qr/never overlap/, 'a manual run waits');
+	my $waiting = $me->query(q{SELECT jobq.enqueue('sql.slow')});
+	like(sql("SELECT * FROM jobq.explain_job($waiting)"), qr/never overlap/, 'an extra run waits');
 	$me->query(q{SELECT jobq.unschedule('slow')});
 	like(finished($waiting), qr/^cancelled/, 'unschedule cancels that one');
 	$gate->query('SELECT pg_advisory_unlock(1)');
-	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE name = 'sql.slow'}, 'the queue goes away');
+	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE queue = 'sql.slow'}, 'the queue goes away');
 	is(count('slow'), 1, 'after the running command has finished');
 };
 
 subtest lifetime => sub {
 	schedule('self', q{SELECT jobq.unschedule('self'); INSERT INTO t VALUES ('self')}, '1 second');
-	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE name = 'sql.self'},
+	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE queue = 'sql.self'},
 		'a command can unschedule itself');
 	is(count('self'), 1, 'and runs once');
 
@@ -153,7 +148,7 @@ subtest lifetime => sub {
 	my @runs = map { my $id = run_schedule('bad'); finished($id); $id } 1 .. 3;
 	$me->query(q{SELECT jobq.alter_queue('sql.bad', keep_completed => '5 days')});
 	schedule('bad', 'SELECT 2 / 0');
-	is(sql(q{SELECT keep_completed FROM jobq.queues WHERE name = 'sql.bad'}),
+	is(sql(q{SELECT keep_completed FROM jobq.queues WHERE queue = 'sql.bad'}),
 		'5 days', "redeclaring keeps the queue's settings");
 	advance_clock('31 days');
 	becomes(

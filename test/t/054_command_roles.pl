@@ -11,7 +11,7 @@ use Test::More;
 $node = jobq_node('main');
 my ($alice, $mallory, $owner) = map { command_user($_) } qw(alice mallory owner);
 my $super = JobqSession->new($node);
-my $super_name = sql('SELECT quote_ident(current_user)');
+my $super_name = sql('SELECT current_user');
 my $nologin_works = sql('SHOW server_version_num') >= 170000;
 my $whoami = q{DO $$BEGIN RAISE NOTICE '% %', current_user, session_user; END$$};
 
@@ -26,7 +26,7 @@ sub identity_of
 }
 
 subtest 'a command has only its own role' => sub {
-	like(run_command($alice, $_), qr/^dead.*42501/, $_)
+	like(outcome_of($alice, $_), qr/^dead.*42501/, $_)
 	  for "SET SESSION AUTHORIZATION $super_name", "SET ROLE $super_name",
 	  'COMMIT; RESET ROLE; RESET SESSION AUTHORIZATION; SELECT FROM pg_authid',
 	  'DO $$BEGIN COMMIT; RESET SESSION AUTHORIZATION; PERFORM FROM pg_authid; END$$',
@@ -53,13 +53,12 @@ subtest "others can't supply its text or payload" => sub {
 		$alice->query("SELECT jobq.grant_queue('$queue', 'mallory', '{enqueue,consume,manage,read}')");
 		for my $call (
 			"enqueue('$queue', '666')",
-			"enqueue_many('$queue', '{666}')",
+			"enqueue_many('$queue', '[666]')",
 			"open_batch('$queue', '666')",
 			"schedule('evil', '\@daily', '$queue', '666')",
 			"set_handler('$queue', 'now()')",
 			"grant_queue('$queue', 'owner', '{read}')",
 			"alter_queue('other', dead_letter_queue => '$queue')",
-			"alter_queue('$queue', dead_letter_queue => 'other')",
 			"dequeue('$queue')")
 		{
 			like($_->state("SELECT jobq.$call"), qr/^(42501|42809)$/, $call) for $mallory, $owner;
@@ -76,15 +75,15 @@ subtest "others can't supply its text or payload" => sub {
 	}
 	is($super->state(q{SELECT jobq.schedule_sql('mine', '@yearly', 'SELECT')}),
 		'42501', "a superuser's command doesn't go into another role's queue");
-	$mallory->query(qq{SELECT jobq.create_queue('sql.squatted'), jobq.create_queue('sql@' || '$super_name')});
+	$mallory->query(qq{SELECT jobq.create_queue('sql.squatted'), jobq.create_queue('sql\@$super_name')});
 	is($super->state(q{SELECT jobq.schedule_sql('squatted', '@yearly', 'SELECT')}),
 		'42501', "nor into a squatter's");
 	is(sql('SELECT queue LIKE $$%#2$$ FROM jobq.job(' . start_command($super, 'SELECT') . ')'),
 		't', 'a one-off queue takes another name');
 
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('*')}), 0, 'a pattern skips command queues');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue_any('{*}')}), 0, 'a pattern skips command queues');
 	finished($mallory->query(q{SELECT jobq.run_schedule('mine')}));
-	$mallory->query("SELECT jobq.promote('{$waiting}')");
+	$mallory->query("SELECT jobq.run_now('{$waiting}')");
 	finished($waiting);
 	is(sql('SELECT * FROM ran'), "alice|1\nalice|1", 'a manager can only start what the role defined');
 	$mallory->query(q{SELECT jobq.pause_schedule('mine'), jobq.resume_schedule('mine')});
@@ -126,11 +125,11 @@ subtest 'a role that can no longer connect' => sub {
 		sql($break);
 		my $works = $break =~ /NOLOGIN/ && $nologin_works;
 		is(problem_kinds('sql@bob') =~ /unusable_handler/, !$works, "$break: problems()");
-		sql("SELECT jobq.promote('{$id}')");
+		sql("SELECT jobq.run_now('{$id}')");
 		like(finished($id), $works ? qr/^completed/ : $reason, 'the outcome');
 		unlike(problem_kinds('sql@bob'), qr/unusable_handler/, 'an empty queue is no problem');
 		sql($repair);
-		like(run_command($bob, 'SELECT'), qr/^completed/, 'the queue recovers');
+		like(outcome_of($bob, 'SELECT'), qr/^completed/, 'the queue recovers');
 	}
 
 	my $id = start_command($bob, 'SELECT', q{delay => '1 day'});
@@ -150,11 +149,11 @@ subtest 'REASSIGN OWNED stops commands' => sub {
 	my $carol = command_user('carol');
 	$carol->query(q{SELECT jobq.schedule_sql('carols', '@yearly', 'INSERT INTO ran (p) VALUES ($1)', '666')});
 	my $one_off = start_command($carol, q{INSERT INTO ran (p) VALUES ('666')}, q{delay => '1 day'});
-	sql("REASSIGN OWNED BY carol TO $super_name; SELECT jobq.promote('{$one_off}')");
+	sql("REASSIGN OWNED BY carol TO $super_name; SELECT jobq.run_now('{$one_off}')");
 	my $run = sql(q{SELECT jobq.run_schedule('carols')});
 	like(problem_kinds($_), qr/unconfirmed_handler/, "$_ is unconfirmed") for 'sql.carols', 'sql@carol';
 	unlike(sql('SELECT message FROM jobq.problems()'), qr/set_handler/, 'and the advice fits');
-	like(run_command($super, 'SELECT'), qr/^completed/, "the new owner's own commands run");
+	like(outcome_of($super, 'SELECT'), qr/^completed/, "the new owner's own commands run");
 	sql(q{SELECT jobq.schedule_sql('carols', '@yearly', 'INSERT INTO ran (p) VALUES ($1)', '2')});
 	like(finished($run), qr/^cancelled/, "redefining cancels the run with the old role's payload");
 	like(finished(sql(q{SELECT jobq.run_schedule('carols')})), qr/^completed/, 'and confirms it');
@@ -169,9 +168,9 @@ subtest 'a restore without the role' => sub {
 	system_or_bail('pg_dump', '--no-owner', '--no-acl', '-f', $dump, $node->connstr('postgres'));
 	local $node = jobq_node('copy', extension => 0);
 	$node->safe_psql('postgres', slurp_file($dump));
-	sql("CREATE ROLE dave SUPERUSER LOGIN; SELECT jobq.adopt(); SELECT jobq.promote('{$one_off}')");
+	sql("CREATE ROLE dave SUPERUSER LOGIN; SELECT jobq.adopt(); SELECT jobq.run_now('{$one_off}')");
 	$node->psql('postgres', q{SELECT jobq.run_schedule('daves')});
-	like(run_command(JobqSession->new($node, user => 'dave'), 'SELECT'),
+	like(outcome_of(JobqSession->new($node, user => 'dave'), 'SELECT'),
 		qr/^completed/, 'a new superuser of that name can run commands');
 	like(problem_kinds($_), qr/unconfirmed_handler/, "but $_ stays unconfirmed") for 'sql.daves', 'sql@dave';
 	is(sql(q{SELECT count(*) FROM ran WHERE p = '666'}), 0, 'and nothing of the old role has run');

@@ -46,10 +46,11 @@ my %faults = (
 sub interrupt
 {
 	my ($fault, $point, $tag, $options, $first) = @_;
-	my $gate = JobqSession->new($node);
+	my $open = sub { sql(q{ROLLBACK PREPARED 'gate'}) };
 	my $pid;
 
-	$gate->query("SELECT pg_advisory_lock(hashtext('$point'))");
+	# Unlike a session, a prepared transaction keeps its lock through every fault.
+	sql("BEGIN; SELECT pg_advisory_xact_lock(hashtext('$point')); PREPARE TRANSACTION 'gate'");
 	my $id = start_command(
 		JobqSession->new($node, user => 'me'),
 		($first // '')
@@ -62,16 +63,14 @@ sub interrupt
 				qq{SELECT pid FROM pg_stat_activity
 				WHERE application_name = 'jobq job $id' AND wait_event = 'advisory'});
 		});
-	# Once the job's completion is written, cancel() would wait for it to commit.
-	$gate->query("SELECT pg_advisory_unlock_all()") if "$fault $point" eq 'cancel command-completed';
+	# Once the job's completion is written, cancel() waits for it to commit.
+	my $is_too_late = "$fault $point" eq 'cancel command-completed';
+	$open->() if $is_too_late;
 	$faults{$fault}->($id, $pid);
-	$gate->close;
-	poll_until(
-		'the job finishes',
-		sub {
-			sql("SELECT jobq.promote('{$id}')");
-			return sql("SELECT state FROM jobq.job($id)") =~ /completed|dead|cancelled/;
-		});
+	poll_until('its process exits', sub { !kill 0, $pid })
+	  unless "$fault $point" eq 'cancel command-claimed';    # this one is noticed when it starts
+	$open->() unless $is_too_late;
+	poll_until('the job finishes', sub { hurry($id) });
 	return sql("SELECT state, (SELECT count(*) FROM t WHERE tag = '$tag') FROM jobq.job($id)");
 }
 
@@ -112,7 +111,7 @@ subtest "a schedule's runs never overlap" => sub {
 		END LOOP; END$$$c$)});
 	poll_until('it runs', q{SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'advisory'});
 	sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'sql.stubborn'});
-	my @runs = map { sql(q{SELECT jobq.run_schedule('stubborn')}) } 1 .. 3;
+	my @runs = map { sql(q{SELECT jobq.enqueue('sql.stubborn')}) } 1 .. 3;
 	poll_until('more runs are due',
 		q{SELECT count(*) > 6 FROM jobq.schedule_runs WHERE schedule = 'stubborn'});
 	$gate->close;

@@ -64,7 +64,7 @@ subtest 'a command starts while no scheduler is running' => sub {
 		q{SELECT jobq.enqueue_sql('SELECT', delay => '1 s')},
 		q{SELECT jobq.run_schedule('s1')},
 		"SELECT $dead FROM jobq.redrive('sql\@me')",
-		"SELECT $delayed FROM jobq.promote('{$delayed}')",
+		"SELECT $delayed FROM jobq.run_now('{$delayed}')",
 		"SELECT $paused FROM jobq.resume_queue('sql.s2')",
 		"SELECT $dependent FROM jobq.dequeue('app') j, jobq.complete(j.job_id, j.token)")
 	{
@@ -97,8 +97,10 @@ subtest 'many schedules' => sub {
 		q{SELECT count(DISTINCT tag) = 500 AND count(*) = 500 FROM t WHERE tag LIKE 'many%'},
 		'500 schedules that are due together all run',
 		long => 1);
-	is($me->state("$declare(501, 768) i"), '53400', 'commands stay below three quarters of the queues');
-	like($me->errors, qr/jobq\.max_queues/, 'and the error names the setting');
+	like(
+		(sqlstate_of($node, "$declare(501, 1152) i"))[1],
+		qr/53400: jobq\.max_queues/,
+		'commands stay below three quarters of the queues');
 };
 
 verify_ok($node);

@@ -187,6 +187,10 @@ Errors: 42501 unless you are a superuser or the database owner; 55000 if the dum
 restored, some jobs could never run because a table was left out of the copy, or a subscription is
 still writing to jobq''s tables.';
 
+COMMENT ON COLUMN jobq.delivery.steps IS
+'Results that earlier attempts saved with step(), keyed by step name. An empty object if there are
+none.';
+
 CREATE OR REPLACE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
@@ -508,6 +512,42 @@ FROM l
 	LEFT JOIN (SELECT worker AS name, requested FROM jobq_internal.draining_worker) d
 		ON d.name = worker;
 
+CALL jobq_internal.extend_signature('jobq.set_handler', $$(queue text, handler text, name text DEFAULT '*',
+	concurrency int DEFAULT 1, timeout interval DEFAULT NULL, on_conflict text DEFAULT 'error')
+	RETURNS void$$);
+
+CREATE OR REPLACE FUNCTION jobq.set_handler(queue text, handler text, name text DEFAULT '*',
+	concurrency int DEFAULT 1, timeout interval DEFAULT NULL, on_conflict text DEFAULT 'error')
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_set_handler';
+
+COMMENT ON FUNCTION jobq.set_handler IS
+'Registers a database function as a queue''s handler. The function will run as your current role,
+with your current search_path. To change those or the other settings, register the same function
+again. A function counts as the same after a rename, or if you drop it and recreate it with another
+argument.
+
+Arguments:
+- handler: Function name or signature. The function takes no arguments, the payload as `jsonb`, or
+  the whole job as jobq.delivery.
+- name: Job name to handle. `*` matches every job that has no handler of its own.
+- concurrency: Maximum number of concurrent jobs, 1 to 1,024. You receive a NOTICE if it exceeds
+  jobq.max_executors.
+- timeout: Time limit for jobs that do not set their own, 1 ms to 30 days. Default: the queue''s
+  timeout, or 30 seconds if it has none.
+- on_conflict: What to do if `name` already has a handler. `error` raises 42710 unless it is the
+  same function, `replace` also accepts another function, and `keep` leaves the handler unchanged.
+
+Errors:
+- 42710 if `name` is handled by another function.
+- 22023 if a new handler has the name of one of the queue''s schedules that has no job_name.
+- 42883 if no function with that name and suitable arguments exists.
+- 42725 if the name is ambiguous.
+- 42809 if it names a procedure, aggregate or window function.
+- 42P13 if the function returns anything other than void or a single value.
+- 42501 if your role cannot execute the function, or the function''s owner lacks your role''s
+  privileges.
+- 22004 if `name` is NULL.';
+
 COMMENT ON FUNCTION jobq.stop_handlers IS
 'Stops all in-database handlers and SQL commands in this database until you call start_handlers(),
 even across server restarts. External workers are not affected. Returns the number of processes
@@ -722,9 +762,10 @@ Arguments:
 Each job also receives the headers `schedule` and scheduled_at. Updating a schedule preserves its
 next run time unless `cron` or `timezone` changes.
 
-Errors: 22023 if the expression, time zone or a policy is invalid, or a one-time schedule is in the
-past; JQ004 if the payload is too large; 42501 if the name belongs to a schedule you cannot
-change; 42710 if schedule_sql() has used it.';
+Errors: 22023 if the expression, time zone or a policy is invalid, a one-time schedule is in the
+past, or job_name is missing and the queue has an in-database handler with the schedule''s name;
+JQ004 if the payload is too large; 42501 if the name belongs to a schedule you cannot change; 42710
+if schedule_sql() has used it.';
 
 COMMENT ON FUNCTION jobq.unschedule IS
 'Deletes a schedule and its run history, but not the jobs it already enqueued. Returns false if the
