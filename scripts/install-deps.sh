@@ -239,6 +239,10 @@ list_missing()
 				need_extension pg_cron cron
 				need_extension pgaudit
 				;;
+			pg-cron)
+				need_build
+				need_extension pg_cron cron
+				;;
 			lint)
 				need cppcheck command -v cppcheck
 				need perltidy command -v perltidy
