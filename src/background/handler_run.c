@@ -63,6 +63,7 @@
 #include "base/limits.h"
 #include "base/role_session.h"
 #include "base/utf8.h"
+#include "store/error_kind.h"
 
 #define TICK_MS 20
 /*
@@ -415,7 +416,7 @@ handler_run_format_error(const ErrorData *error, HandlerInterrupt reason, Handle
 		appendStringInfoString(&buf, "the command was stopped, and may have done part of its work");
 	else
 	{
-		append_error_field(&buf, "", is_command ? "command failed" : message);
+		append_error_field(&buf, "", is_command ? COMMAND_FAILED : message);
 		appendStringInfo(&buf, " (SQLSTATE %s)", unpack_sql_state(error->sqlerrcode));
 		append_error_field(&buf, "\nERROR: ", is_command ? message : NULL);
 		append_error_field(&buf, "\nDETAIL: ", error->detail);

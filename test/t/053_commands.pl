@@ -90,6 +90,7 @@ subtest chains => sub {
 subtest evidence => sub {
 	my $id = start_command($me, q{DO $$BEGIN RAISE NOTICE 'before'; RAISE 'boom'; END$$});
 	like(finished($id), qr/^dead\|command failed \(SQLSTATE P0001\).*boom/s, 'the error is kept');
+	like(sql('SELECT message FROM jobq.problems()'), qr/last_error/, 'problems() points to it');
 	like(job_log($id), qr/before/, 'and so are the notices');
 	like(slurp_file($node->logfile), qr/ERROR:  boom.*?jobq job $id\b/s, 'the server logs it');
 
@@ -158,10 +159,11 @@ subtest lifetime => sub {
 	$me->query(q{SELECT jobq.redrive('sql.bad')});
 	is(finished($runs[2]), 'completed|SELECT 1', 'a redriven run uses the current text');
 	is(sql("SELECT command FROM jobq.commands WHERE job_id = $runs[2]"), 'SELECT 3', 'and says so');
-	advance_clock('62 days');
 	becomes(
-		q{SELECT count(*) = 0 FROM jobq_internal.job_command c
-		WHERE NOT EXISTS (SELECT FROM jobq.job(c.job_id))},
+		sub {
+			advance_clock('10 days');
+			return sql('SELECT count(*) FROM jobq_internal.job_command WHERE job_id = ' . $runs[2]) == 0;
+		},
 		"a command's text goes away with its job");
 };
 

@@ -166,7 +166,8 @@ subtest 'a restore without the role' => sub {
 	my $one_off = start_command($dave, q{INSERT INTO ran (p) VALUES ('666')}, q{delay => '1 day'});
 	my $dump = $node->basedir . '/dump';
 	system_or_bail('pg_dump', '--no-owner', '--no-acl', '-f', $dump, $node->connstr('postgres'));
-	local $node = jobq_node('copy', extension => 0);
+	server_alive_ok($node);
+	$node = jobq_node('copy', extension => 0);
 	$node->safe_psql('postgres', slurp_file($dump));
 	sql("CREATE ROLE dave SUPERUSER LOGIN; SELECT jobq.adopt(); SELECT jobq.run_now('{$one_off}')");
 	$node->psql('postgres', q{SELECT jobq.run_schedule('daves')});
