@@ -126,7 +126,7 @@ SELECT jobq.alter_queue(
 	'mail',
 	reset => ARRAY(SELECT attname FROM pg_attribute
 		WHERE attrelid = 'jobq_internal.queue'::regclass AND attnum > 4
-			AND attname <> 'created'));
+			AND attname NOT IN ('created', 'commands')));
 SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds
 	FROM jobq_internal.queue q WHERE name IN ('mail', 'Mail');
 SELECT jobq.alter_queue('mail', reset => NULL);

@@ -212,7 +212,9 @@ SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at,
 		(SELECT j.started_at FROM jobq.job(r.job_id) j)) AS started_at,
 	coalesce((SELECT o.duration FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
 		(SELECT j.finished_at - j.started_at FROM jobq.job(r.job_id) j)) AS duration,
-	(SELECT j.result FROM jobq.job(r.job_id) j) AS result,
+	-- Without the join, this would look so cheap that it would run for every row before a LIMIT.
+	(SELECT j.result FROM jobq_internal.last_outcome o, jobq.job(-o.negated_id) j
+		WHERE o.negated_id = -r.job_id) AS result,
 	(SELECT c.warning FROM jobq.commands c WHERE c.job_id = r.job_id) AS warning,
 	(SELECT c.command FROM jobq.commands c WHERE c.job_id = r.job_id) AS command
 FROM jobq_internal.readable_run r;
