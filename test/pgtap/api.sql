@@ -131,7 +131,8 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 		('dependency', 'job_id on_job ended since queue_id'),
 		('unresolved', 'seq job_id from_job cancels since'),
 		('member', 'batch job_id check_at in_after child unknown queue_id'),
-		('outcome', 'job_id ended check_at queue_id state enqueued_by name result error revived'),
+		('outcome', 'job_id ended check_at queue_id state enqueued_by name result error revived '
+			'started stopped'),
 		('unique_window', 'queue_id unique_key job_id until since name'),
 		('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since leases bytes'),
 		('delayed',
@@ -156,7 +157,9 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'keep_completed keep_dead dead_letter_queue max_payload_bytes notify on_retry on_dead '
 			'group_rate_limit group_rate_interval group_lease isolate_above created events '
 			'alert_dead alert_dead_interval limit_name aging on_crash keep_payload '
-			'group_concurrency'),
+			'group_concurrency commands'),
+		('job_command',
+			'job_id check_at queue_id warnings role defined_by search_path command warning'),
 		('failure', 'job_id at attempt error token started worker is_free queue_id retry_at'),
 		('step',
 			'job_id kind name token at until outcome value bytes wait started signal '

@@ -434,6 +434,11 @@ SELECT ok(
 		AND NOT :{?producer_state} AND NOT :{?producer_result} AND NOT :{?producing_state},
 	'wait_job() reveals nothing about jobs that the role cannot read');
 
+-- These queues don't run commands, so give jobq.commands some rows by hand.
+INSERT INTO jobq_internal.job_command
+	SELECT j.id, 'infinity', q.id, 0, q.owner, 'someone', '', q.name || ' payload'
+	FROM jobq_internal.job j JOIN jobq_internal.queue q ON q.id = j.queue_id;
+
 -- Views must not leak hidden rows, even to a cheap function in the WHERE clause.
 CREATE FUNCTION public.spy(text) RETURNS boolean LANGUAGE plpgsql COST 0.0001 AS $$
 BEGIN
