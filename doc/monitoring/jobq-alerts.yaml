@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: Jobs won't run until someone acts
       - alert: JobqQueueLatency
-        expr: jobq_queue_oldest_ready_age_seconds > 300 and jobq_queue_paused == 0
+        expr: jobq_queue_oldest_ready_age_seconds > 300 unless jobq_queue_paused == 1
         for: 1m
         labels:
           severity: critical
@@ -25,7 +25,8 @@ groups:
         annotations:
           summary: Jobs keep failing or expiring, and none completes
       - alert: JobqDeadJobs
-        expr: increase(jobq_queue_dead_total[15m]) > 0
+        # increase() misses a job that dies before its queue's first scrape, as a new command can.
+        expr: increase(jobq_queue_dead_total[15m]) > 0 or ((jobq_queue_dead_total > 0 unless jobq_queue_dead_total offset 15m) and ignoring (queue) jobq_enabled offset 15m)
         labels:
           severity: warning
         annotations:

@@ -76,6 +76,8 @@ jobq:
     - outbox_refused:
         usage: "GAUGE"
         description: "Rejected outbox jobs awaiting retry_outbox() or discard_outbox()."
+# The exporter turns NULL into NaN, so this query leaves out command queues. The few metrics that
+# they share with other queues come from the queries that follow it.
 jobq_queue:
   query: |
     SET LOCAL search_path = pg_catalog, pg_temp;
@@ -89,15 +91,15 @@ jobq_queue:
             AS run_seconds_bucket
         FROM (SELECT *, replace(name, 'jobq_queue_', '') AS metric FROM jobq.metric_values()) v
         WHERE queue IS NOT NULL AND le IS DISTINCT FROM 'Infinity'
-        GROUP BY queue) m,
+        GROUP BY queue
+        HAVING bool_or(metric = 'ready')) m,
       jsonb_to_record(numbers) r (
         paused float8, cool_down_seconds float8, exact float8, ready float8, delayed float8,
         suspended float8, pending float8, active float8, dead float8, suspects float8,
-        oldest_ready_age_seconds float8, oldest_active_age_seconds float8, groups_ready float8,
-        groups_waiting float8, groups_leased float8, groups_migrating float8, groups_blocked float8,
-        waiters float8, executors float8, dead_alert float8, cursor_distance float8,
-        cursor_intervals float8, enqueued_total float8, completed_total float8, failed_total float8,
-        retried_total float8, dead_total float8, cancelled_total float8, expired_total float8,
+        groups_ready float8, groups_waiting float8, groups_leased float8, groups_migrating float8,
+        groups_blocked float8, waiters float8, executors float8, dead_alert float8,
+        cursor_distance float8, cursor_intervals float8, enqueued_total float8, failed_total float8,
+        retried_total float8, cancelled_total float8, expired_total float8,
         expired_leases_total float8, crashes_total float8, claims_total float8,
         claim_buffers_total float8, wait_seconds_sum float8, wait_seconds_count bigint,
         run_seconds_sum float8, run_seconds_count bigint)
@@ -138,13 +140,6 @@ jobq_queue:
         usage: "GAUGE"
         description: "Ready jobs that have crashed repeatedly and are waiting for a worker that can
           accept a suspected poison job."
-    - oldest_ready_age_seconds:
-        usage: "GAUGE"
-        description: "Queue latency: how long the oldest ready job has been waiting; 0 if none is
-          ready."
-    - oldest_active_age_seconds:
-        usage: "GAUGE"
-        description: "How long the oldest active job has been running; 0 if none is active."
     - groups_ready:
         usage: "GAUGE"
         description: "Groups whose next job is ready for a worker."
@@ -179,18 +174,12 @@ jobq_queue:
     - enqueued_total:
         usage: "COUNTER"
         description: "Jobs enqueued."
-    - completed_total:
-        usage: "COUNTER"
-        description: "Jobs completed."
     - failed_total:
         usage: "COUNTER"
         description: "Failed attempts, including expired leases."
     - retried_total:
         usage: "COUNTER"
         description: "Failed attempts that led to a retry."
-    - dead_total:
-        usage: "COUNTER"
-        description: "Jobs marked dead."
     - cancelled_total:
         usage: "COUNTER"
         description: "Jobs cancelled."
@@ -217,12 +206,54 @@ jobq_queue:
     - run_seconds:
         usage: "HISTOGRAM"
         description: "Duration of each completed job's final attempt."
+jobq_queue_oldest:
+  query: |
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    SELECT queue,
+      max(value) FILTER (WHERE name = 'jobq_queue_oldest_ready_age_seconds') AS ready_age_seconds,
+      max(value) FILTER (WHERE name = 'jobq_queue_oldest_active_age_seconds') AS active_age_seconds
+    FROM jobq.metric_values()
+    WHERE starts_with(name, 'jobq_queue_oldest_')
+    GROUP BY queue
+  metrics:
+    - queue:
+        usage: "LABEL"
+        description: "Name of the queue."
+    - ready_age_seconds:
+        usage: "GAUGE"
+        description: "Queue latency: how long the oldest ready job has been waiting; 0 if none is
+          ready."
+    - active_age_seconds:
+        usage: "GAUGE"
+        description: "How long the oldest active job has been running; 0 if none is active."
+jobq_queue_completed:
+  query: |
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    SELECT queue, completed_total AS total FROM jobq.queues
+  metrics:
+    - queue:
+        usage: "LABEL"
+        description: "Name of the queue."
+    - total:
+        usage: "COUNTER"
+        description: "Jobs completed."
+jobq_queue_dead:
+  query: |
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    SELECT queue, dead_total AS total FROM jobq.queues
+  metrics:
+    - queue:
+        usage: "LABEL"
+        description: "Name of the queue."
+    - total:
+        usage: "COUNTER"
+        description: "Jobs marked dead."
 jobq_open:
   query: |
     SET LOCAL search_path = pg_catalog, pg_temp;
-    SELECT coalesce(queue, '') AS queue, kind, severity, count(*) AS problems
-    FROM jobq.problems()
-    GROUP BY 1, 2, 3
+    SELECT coalesce(queue, '') AS queue, kind, severity, value AS problems
+    FROM jobq.metric_values()
+    WHERE name = 'jobq_open_problems'
   metrics:
     - queue:
         usage: "LABEL"

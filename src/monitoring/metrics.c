@@ -11,6 +11,9 @@
  * the backlog size. The exception is that we have to count rows when a queue's shared counters are
  * inexact: shortly after server start, on a standby, or if the queue has no slot.
  *
+ * Every scheduled SQL command has its own queue, so there can be hundreds. Such a queue exports at
+ * most five series: four queue metrics, and its most severe kind of problem.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -239,6 +242,14 @@ static const MetricDef queue_metrics[NUM_QUEUE_METRICS] = {
 						   "Duration of each completed job's final attempt."},
 };
 
+/* The only queue metrics that a command queue exports. */
+static const bool exported_for_commands[NUM_QUEUE_SCALARS] = {
+	[QUEUE_OLDEST_READY] = true,
+	[QUEUE_OLDEST_ACTIVE] = true,
+	[QUEUE_COMPLETED] = true,
+	[QUEUE_DEAD_TOTAL] = true,
+};
+
 static const MetricDef problems_metric = {
 	"open_problems", METRIC_GAUGE,
 	"Rows of problems(), by queue, kind and severity. The queue is empty if a problem has none."};
@@ -382,6 +393,9 @@ collect_queue_metrics(const QueueStats *stats, TimestampTz now, double *values)
 	values[QUEUE_OLDEST_READY] = TIMESTAMP_IS_NOEND(stats->oldest_ready_at)
 									 ? 0
 									 : usecs_to_seconds(Max(now - stats->oldest_ready_at, 0));
+	/* A command queue doesn't export "paused", which the latency alert would otherwise check. */
+	if (stats->queue->commands && stats->queue->paused)
+		values[QUEUE_OLDEST_READY] = 0;
 	values[QUEUE_OLDEST_ACTIVE] =
 		stats->oldest_lease ? usecs_to_seconds(Max(now - stats->oldest_lease->started, 0)) : 0;
 	values[QUEUE_GROUPS_READY] = clamp_gauge(counts[COUNT_GROUPS_READY]);
@@ -502,6 +516,8 @@ emit_histograms(const MetricsOutput *out, const char *name, const QueueStats *st
 		const LatencyHistogram *h = &stats[i].histograms[kind];
 		int64 count = 0;
 
+		if (stats[i].queue->commands)
+			continue;
 		for (int b = 0; b < METRIC_BUCKETS - 1; b++)
 		{
 			count += histogram_metric_bucket(h, b);
@@ -528,11 +544,13 @@ emit_database_metrics(const MetricsOutput *out, DbSlot *db, int nqueues)
 					values[m]);
 }
 
+/* Emit the problem counts. They are sorted by severity, so a command queue keeps its first. */
 static void
 emit_problem_counts(const MetricsOutput *out, DbSlot *db, bool with_database)
 {
 	const char *name = begin_metric(out, "jobq_", &problems_metric);
 	List *counts = problems_count(db);
+	List *reported_ids = NIL; /* command queues that already have a sample */
 	ListCell *lc;
 
 	foreach (lc, counts)
@@ -540,7 +558,14 @@ emit_problem_counts(const MetricsOutput *out, DbSlot *db, bool with_database)
 		const ProblemCount *count = lfirst(lc);
 		MetricLabels labels = {
 			.queue = count->queue, .kind = count->kind, .severity = count->severity};
+		const QueueInfo *queue = queue_find(cstring_to_text(count->queue));
 
+		if (queue && queue->commands)
+		{
+			if (list_member_int(reported_ids, queue->id))
+				continue;
+			reported_ids = lappend_int(reported_ids, queue->id);
+		}
 		if (with_database || count->queue[0] != '\0')
 			emit_sample(out, name, labels, count->nproblems);
 	}
@@ -572,8 +597,9 @@ emit_all_metrics(const MetricsOutput *out, DbSlot *db, bool with_database)
 			emit_histograms(out, name, stats, n, m - NUM_QUEUE_SCALARS);
 		else
 			for (int i = 0; i < n; i++)
-				emit_sample(out, name, (MetricLabels) {.queue = stats[i].queue->name},
-							values[i][m]);
+				if (exported_for_commands[m] || !stats[i].queue->commands)
+					emit_sample(out, name, (MetricLabels) {.queue = stats[i].queue->name},
+								values[i][m]);
 	}
 	emit_problem_counts(out, db, with_database);
 }

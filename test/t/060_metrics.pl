@@ -193,6 +193,10 @@ becomes(q{SELECT value < 0.2 FROM jobq.metric_values() WHERE name = 'jobq_horizo
 
 # Run Debian's exporter with the query file that we ship.
 sql(q{CREATE ROLE watcher LOGIN IN ROLE pg_monitor});
+sql(q{SELECT jobq.schedule_sql('purge', '0 0 29 2 *', 'SELECT 1 / 0'), jobq.run_schedule('purge')});
+becomes(q{SELECT dead = 1 FROM jobq.queues WHERE queue = 'sql.purge'}, 'the command fails');
+sql(q{SELECT jobq.pause_queue('sql.purge'), jobq.run_schedule('purge')});
+sql(q{SELECT jobq.pause_schedule('purge')});
 my $process;
 END { local $?; $process->kill_kill if $process; }
 subtest 'the exporter' => sub {
@@ -247,6 +251,17 @@ subtest 'the exporter' => sub {
 		3, 'the exporter reports histogram counts');
 	is($bare{'jobq_queue_run_seconds_bucket{queue="odd \"name\" \\\\ {}",le="+Inf"}'},
 		3, 'the exporter reports histogram buckets');
+	is_deeply(
+		{ map { /^(\w+)/ => $bare{$_} } grep { /"sql\.purge"/ } keys %bare },
+		{
+			jobq_queue_completed_total => 0,
+			jobq_queue_dead_total => 1,
+			jobq_queue_oldest_active_age_seconds => 0,
+			jobq_queue_oldest_ready_age_seconds => 0,
+			jobq_open_problems => 1
+		},
+		"the exporter reports a command queue's metrics");
+	is(scalar(grep { /"sql\.purge"/ } keys %bare), 5, 'a command queue has five series');
 	is(join(' ', grep { $theirs->{$_} eq 'NaN' } sort keys %$theirs),
 		'', 'the exporter reports no NaN values');
 	is($bare{$_}, $series->{$_}, "the exporter agrees with metrics() on $_")
