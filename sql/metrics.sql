@@ -168,6 +168,22 @@ SELECT jobq.metrics() LIKE '# HELP jobq_enabled %' AS watched, seen.*, value AS 
 RESET ROLE;
 DROP ROLE regress_jobq_watch;
 
+-- A command queue exports four metrics, and only its most severe problem.
+SELECT jobq.schedule_sql('purge', '0 0 29 2 *', $$SELECT 'zelda'::text::int$$) IS NOT NULL AS scheduled;
+SELECT jobq.run_schedule('purge') > 0 AS enqueued;
+CALL becomes_true($$SELECT of_queue('sql.purge', 'dead_total') = 1$$);
+SELECT jobq.pause_queue('sql.purge'), jobq.pause_schedule('purge');
+SELECT jobq.run_schedule('purge') > 0 AS enqueued;
+SELECT kind FROM jobq.problems(queue => 'sql.purge');
+-- The latency alert can't tell that the queue is paused, so the waiting run must have no age.
+SELECT name, kind, value FROM jobq.metric_values() WHERE queue = 'sql.purge' ORDER BY 1;
+SELECT count(*), jobq.metrics() ~ 'zelda' AS leaked FROM samples() WHERE label ~ '"sql.purge"';
+
+-- jobq.status lists the application's queues first, and healthy command queues last.
+SELECT jobq.schedule_sql('analyze', '0 0 29 2 *', 'ANALYZE') IS NOT NULL AS scheduled;
+SELECT queue, condition FROM jobq.status WHERE queue IN ('sql.analyze', 'sql.purge', 'work');
+SELECT jobq.unschedule('analyze'), jobq.unschedule('purge');
+
 -- A dropped queue disappears from the metrics.
 SELECT jobq.drop_queue('work', force => true);
 SELECT count(*) FROM samples() WHERE label ~ '"work"';

@@ -136,11 +136,14 @@ FROM jobq.queues q
 		FROM jobq.workers w
 		WHERE w.state <> 'silent' AND (w.jobs > 0 OR w.library IS DISTINCT FROM 'executor')
 		GROUP BY w.queue) w ON w.queue = q.queue
-ORDER BY q.queue;
+ORDER BY q.runs_commands, q.runs_commands AND p.kind IS NULL AND NOT q.paused, q.queue;
 COMMENT ON VIEW jobq.status IS
 'Summarizes each queue''s health in one short row. `ready`, `active`, `dead` and oldest_ready_age
 come from the queues view. If you have only the `enqueue` privilege, `condition` and `workers` are
-NULL. Every query on this view checks all queues; to check one, pass it to problems().';
+NULL. Every query on this view checks all queues; to check one, pass it to problems().
+
+Your application''s queues come first, by name. The queues of SQL commands follow, starting with
+those that are paused or have a problem.';
 COMMENT ON COLUMN jobq.status.condition IS
 'The `kind` of the most severe problems() row that concerns this queue or stops all queues.
 Otherwise `ok`, or `paused` for a paused queue with no ready jobs. `waiting` means that a job has

@@ -9,7 +9,7 @@ use Jobq;
 use List::Util qw(max);
 use Test::More;
 
-$node = jobq_node('main', conf => "jobq.max_queues = 200\n");
+$node = jobq_node('main', conf => "jobq.max_queues = 300\n");
 sql(q{CREATE ROLE watcher LOGIN IN ROLE pg_monitor;
 	CREATE ROLE reader LOGIN IN ROLE pg_monitor, pg_read_all_data}
 );
@@ -154,6 +154,19 @@ like($top, qr/^\S+\.\. ?\(paused\) /m, 'a truncated queue name keeps its paused 
 fits_ok(screen(database => 'wide', options => [ '-v', "columns=$$_[0]", '-v', "lines=$$_[1]" ]),
 	@$_)
   for [ 50, 10 ], [ 81, 70 ], [ 300, 200 ];
+
+# Command queues must not crowd out the application's, even when they are busier.
+sql(q{CREATE DATABASE commands});
+sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('web');
+	SELECT jobq.schedule_sql('c' || n, '0 0 29 2 *', 'SELECT 1 / 0') FROM generate_series(1, 60) n;
+	SELECT jobq.pause_queue('sql.c1'), jobq.run_schedule('c1'), jobq.run_schedule('c2');
+	SELECT jobq.enqueue_sql('SELECT', delay => '1 day')}, 'commands');
+is( join(', ',
+		map { join ' ', (split / {2,}/)[ 0, 1, 2, 5 ] }
+		  screen(database => 'commands', until => qr/^sql\.c2( +0){4} +1 /m) =~
+		  /^((?:web|sql\.|\d+ command).*)/mg),
+	'web 0 0 0, sql.c1 (paused) 1 0 0, sql.c2 0 0 1, 59 command queues 0 1 0',
+	"healthy command queues share one row, after the application's queues");
 
 unlike($top, qr/restarted/, 'a new installation is not mistaken for a restart');
 $node->restart;
