@@ -27,8 +27,8 @@ my $before = sql($states);
 # These functions are plain SQL or depend only on their arguments, so they are allowed to succeed.
 my %plain =
   map { $_ => 1 }
-  qw(clock discard_outbox _error_kind outboxes _require _require_unchanged retry_outbox
-  schedule_next compact_pg_depend delete_stranded_jobs);
+  qw(clock discard_outbox _error_kind _error_summary outboxes _require _require_unchanged
+  retry_outbox schedule_next compact_pg_depend delete_stranded_jobs);
 
 sub all_refused
 {

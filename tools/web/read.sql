@@ -5,6 +5,7 @@
 --
 -- With --no-payloads, jobq_web.payloads is 'hidden' instead of 'shown'. The statements must then
 -- also hide everything written by workers, since errors and progress reports can quote the payload.
+-- A SQL command's text ("sql"), notices and warnings are hidden too.
 -- Error kinds are identified by a hash instead. An unrecognized hash is mapped to the kind '0',
 -- which matches nothing. The front end also uses the hash when an error contains a secret.
 --
@@ -39,6 +40,7 @@ SELECT q.queue, q.paused, q.ready, q.delayed, q.suspended, q.pending, q.active, 
 	extract(epoch FROM q.rate_interval) AS rate_seconds, extract(epoch FROM q.lease) AS lease,
 	extract(epoch FROM q.keep_completed) AS keep_completed,
 	extract(epoch FROM q.keep_dead) AS keep_dead, q.privileges, q.created_at,
+	q.runs_commands, q.owner,
 	q.group_rate_limit, extract(epoch FROM q.group_rate_interval) AS group_rate_seconds,
 	-- A queue created along with the extension is slightly older than its totals, but lost nothing.
 	CASE WHEN q.created_at
@@ -50,7 +52,7 @@ SELECT q.queue, q.paused, q.ready, q.delayed, q.suspended, q.pending, q.active, 
 	(SELECT jobq.clock()) AS clock
 FROM jobq.queues q, LATERAL (SELECT q.privileges && '{read,consume,manage}') r (reads)
 WHERE $1::jsonb IS NOT NULL
-ORDER BY q.queue
+ORDER BY q.runs_commands, q.queue
 LIMIT 1000
 
 --- flow any
@@ -81,13 +83,19 @@ ORDER BY CASE $1::jsonb ->> 'per' WHEN 'worker' THEN s.failed END DESC, s.run_se
 LIMIT 500
 
 --- problems read
+-- problems() leaves out a command's error message and warning, so get those from its job.
 SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_id::text,
 	CASE WHEN p.fix_function IS NULL THEN p.fix END AS command,
 	p.fix_function, starts_with(p.fix, '--') AS needs_decision,
 	CASE WHEN s.shown THEN p.fix_arguments ELSE p.fix_arguments || jsonb_strip_nulls(
 		jsonb_build_object('error_kind',
 			'error ' || hashtext(p.fix_arguments ->> 'error_kind')::oid)) END::text AS fix_arguments,
-	CASE WHEN s.shown THEN left(nullif(p.error, 'max_attempts'), 600) END AS error,
+	left(CASE WHEN NOT s.shown THEN NULL
+		WHEN p.kind = 'command_warning'
+			THEN (SELECT c.warning FROM jobq.commands c WHERE c.job_id = p.job_id)
+		WHEN starts_with(p.error, 'command failed') THEN coalesce(
+			(SELECT jobq._error_summary(j.last_error) FROM jobq.job(p.job_id) j), p.error)
+		ELSE nullif(p.error, 'max_attempts') END, 600) AS error,
 	concat_ws(' ', p.description, p.harm) AS message, p.more_jobs, p.more_waiting, p.began_earlier,
 	p.last_at, p.paused_by, p.pause_reason, p.summary, (SELECT jobq.clock()) AS as_of,
 	CASE WHEN p.kind <> 'dead_jobs' THEN NULL
@@ -111,9 +119,11 @@ SELECT CASE WHEN l.listed THEN j.job_id::text END AS id,
 	j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
 	j.worker, j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN left(split_part(ltrim(j.last_error, E' \r\n'), E'\n', 1), 600) END AS error,
+		WHEN 'shown' THEN left(jobq._error_summary(j.last_error), 600) END AS error,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(j.payload::text, 300) END AS payload,
+	CASE WHEN current_setting('jobq_web.payloads') = 'shown' AND NOT $1::jsonb ? 'bulk'
+		THEN (SELECT left(c.command, 300) FROM jobq.commands c WHERE c.job_id = j.job_id) END AS sql,
 	CASE WHEN $1::jsonb ? 'bulk' AND j.state IN ('dead', 'delayed')
 		THEN jobq._is_retryable(j.job_id) END AS retryable,
 	j.next
@@ -154,7 +164,7 @@ WITH member AS MATERIALIZED (
 )
 SELECT CASE WHEN p.listed THEN p.job_id::text END AS id, p.name, p.state, j.queue, j.group_key,
 	j.attempt, j.max_attempts, j.enqueued_at, j.outdated,
-	CASE WHEN s.shown THEN left(split_part(ltrim(j.last_error, E' \r\n'), E'\n', 1), 600) END AS error,
+	CASE WHEN s.shown THEN left(jobq._error_summary(j.last_error), 600) END AS error,
 	CASE WHEN s.shown THEN left(j.payload::text, 300) END AS payload,
 	jobq._is_retryable(p.job_id) AS retryable,
 	CASE WHEN p.at_limit OR p.n = p.size THEN p.job_id::text END AS next
@@ -193,8 +203,13 @@ SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, 
 	jobq._can_rerun(j.job_id) AND (p.shown OR j.payload IS NOT NULL) AS can_rerun,
 	CASE j.state WHEN 'dead' THEN EXISTS (SELECT FROM jobq._timeline(j.job_id) WHERE kind = 'step')
 		ELSE EXISTS (SELECT FROM jobq.steps s WHERE s.job_id = j.job_id) END AS has_steps,
-	CASE WHEN p.shown THEN left(j.progress::text, 1000) END AS progress
+	CASE WHEN p.shown THEN left(j.progress::text, 1000) END AS progress,
+	CASE WHEN p.shown AND c.role IS NOT NULL AND jsonb_typeof(j.progress) = 'string'
+		THEN left(j.progress #>> '{}', 1000) END AS notice,
+	CASE WHEN p.shown THEN c.command END AS sql, c.role, c.defined_by, c.search_path, c.warnings,
+	CASE WHEN p.shown THEN left(c.warning, 1000) END AS warning
 FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
+	LEFT JOIN LATERAL (SELECT * FROM jobq.commands c WHERE c.job_id = j.job_id OFFSET 0) c ON true
 	CROSS JOIN (SELECT current_setting('jobq_web.payloads') = 'shown') p (shown)
 	-- Don't pretty-print deeply nested values: indentation could inflate them a thousandfold.
 	CROSS JOIN LATERAL (SELECT array_agg(
@@ -317,7 +332,7 @@ SELECT p.name, p.state, p.queue, sum(p.jobs) AS jobs, min(p.enqueued_at) AS enqu
 		'outdated', d.outdated,
 		'failures', jsonb_path_query_array(d.failures, '$[0 to 29, last].finished_at'),
 		'error', CASE current_setting('jobq_web.payloads')
-			WHEN 'shown' THEN left(split_part(d.last_error, E'\n', 1), 100) END) ORDER BY d.job_id)
+			WHEN 'shown' THEN left(jobq._error_summary(d.last_error), 100) END) ORDER BY d.job_id)
 		FILTER (WHERE d.job_id IS NOT NULL) AS dead
 FROM part p
 	LEFT JOIN known d ON d.job_id = p.dead_job
@@ -372,17 +387,20 @@ LIMIT 10)
 -- barrier.
 WITH shown AS NOT MATERIALIZED (
 	SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, s.last_error,
-		s.last_job_error
+		s.last_job_error, s.command, s.owner, s.defined_by, s.search_path
 	FROM jobq.schedules s
 	WHERE s.name > (SELECT coalesce($1::jsonb ->> 'start_after', ''))
 		AND nullif(strpos(lower(s.name COLLATE "default"),
 			(SELECT lower(coalesce($1::jsonb ->> 'contains', '')))), 0) IS NOT NULL
 )
 SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, r.runs,
+	CASE current_setting('jobq_web.payloads') WHEN 'shown'
+		THEN CASE WHEN $1::jsonb ? 'name' THEN s.command ELSE left(s.command, 300) END END AS sql,
+	s.owner AS role, s.defined_by, s.search_path,
 	CASE WHEN s.last_error IS NOT NULL THEN left(s.last_error, 300)
 		WHEN r.runs -> -1 ->> 'job_state' = 'dead'
 			AND current_setting('jobq_web.payloads') = 'shown'
-		THEN left(split_part(s.last_job_error, E'\n', 1), 300) END AS error
+		THEN left(jobq._error_summary(s.last_job_error), 300) END AS error
 FROM (
 		SELECT s.*, greatest(1, least(10, 200 / count(*) OVER ())) AS share
 		FROM (
@@ -406,12 +424,16 @@ FROM (
 ORDER BY s.name
 
 --- schedule_runs read
+-- "sql" is the command that ran, but only if the schedule now has a different one.
 SELECT r.scheduled_at, r.outcome, r.job_id::text AS id, r.job_state, left(r.detail, 300) AS detail,
-	j.started_at, j.finished_at,
-	CASE WHEN r.job_state <> 'completed' AND current_setting('jobq_web.payloads') = 'shown'
-		THEN left(split_part(coalesce(r.job_error, j.last_error), E'\n', 1), 300) END AS error
-FROM jobq.schedule_runs r
-	LEFT JOIN LATERAL jobq.job(r.job_id) j ON true
+	r.started_at, extract(epoch FROM r.duration) AS duration, r.warning IS NOT NULL AS warned,
+	CASE WHEN s.shown THEN left(nullif(r.result, 'null')::text, 120) END AS result,
+	CASE WHEN s.shown THEN left(r.warning, 300) END AS warning,
+	CASE WHEN s.shown THEN left(nullif(r.command,
+		(SELECT c.command FROM jobq.schedules c WHERE c.name = $1::jsonb ->> 'name')), 300) END AS sql,
+	CASE WHEN s.shown AND r.job_state <> 'completed' THEN left(jobq._error_summary(
+		coalesce(r.job_error, (SELECT j.last_error FROM jobq.job(r.job_id) j))), 300) END AS error
+FROM jobq.schedule_runs r, (SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
 WHERE r.schedule = $1::jsonb ->> 'name'
 ORDER BY r.scheduled_at DESC
 
@@ -425,9 +447,14 @@ ORDER BY w.state <> 'silent', w.worker, w.queue
 LIMIT 2000
 
 --- events read
+-- An event leaves out a command's error message, so get it from the job.
 SELECT e.position::text AS position, e.at, e.queue, e.event, e.job_id::text AS id,
 	e.name, e.attempt, e.max_attempts, extract(epoch FROM e.delay) AS delay, e.group_key, e.count,
-	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error END AS error
+	CASE WHEN current_setting('jobq_web.payloads') <> 'shown' THEN NULL
+		WHEN starts_with(e.error, 'command failed') THEN coalesce((
+			SELECT left(jobq._error_summary(j.last_error), 300) FROM jobq.job(e.job_id) j
+			WHERE j.attempt = e.attempt AND starts_with(j.last_error, e.error)), e.error)
+		ELSE e.error END AS error
 FROM (
 		SELECT *
 		FROM jobq.events(($1::jsonb ->> 'start_after')::bigint, $1::jsonb ->> 'queue', 10000)
@@ -440,7 +467,7 @@ ORDER BY e.position
 SELECT q.queue, e.jobs, e.outdated, e.first_finished_at, e.last_finished_at,
 	e.last_job_id::text AS id,
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN left(split_part(ltrim(e.last_error, E' \r\n'), E'\n', 1), 600) END AS error,
+		WHEN 'shown' THEN left(jobq._error_summary(e.last_error), 600) END AS error,
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error_kind
 		ELSE 'error ' || hashtext(e.error_kind)::oid END AS error_kind,
 	'error ' || hashtext(e.error_kind)::oid AS error_hash,
@@ -480,7 +507,7 @@ WITH request AS MATERIALIZED (
 	SELECT c.queue COLLATE "C", f.job_id, f.name COLLATE "C", f.job_state COLLATE "C", f.failed_at,
 		f.worker COLLATE "C", f.next, floor(date_part('epoch', f.failed_at) / r.step) AS bucket,
 		'error ' COLLATE "C" || hashtext(coalesce(jobq._error_kind(f.error), ''))::oid AS error_hash,
-		CASE WHEN r.shown THEN split_part(ltrim(left(f.error, 600), E' \r\n'), E'\n', 1) END AS error
+		CASE WHEN r.shown THEN jobq._error_summary(left(f.error, 600)) END AS error
 	FROM request r, jsonb_each_text(r.cursors) c (queue, start_after),
 		jobq._list_failures(c.queue, to_timestamp(r.since), to_timestamp(r.until), c.start_after,
 			(SELECT s.size FROM share s)) f

@@ -956,6 +956,53 @@ FROM run r
 WHERE r.instant > coalesce((SELECT g.instant FROM good g), '-infinity');
 END;
 
+CREATE OR REPLACE VIEW jobq.status WITH (security_barrier) AS
+WITH problem AS MATERIALIZED (
+	SELECT p.kind, p.queue, p.ordinality FROM jobq.problems() WITH ORDINALITY p
+)
+SELECT q.queue,
+	CASE WHEN u.watches THEN coalesce(p.kind, CASE
+		WHEN q.paused THEN 'paused'
+		WHEN q.oldest_ready_age >= interval '1 min' THEN 'waiting'
+		ELSE 'ok' END) END AS condition,
+	q.ready,
+	q.active,
+	q.dead,
+	q.oldest_ready_age,
+	CASE WHEN u.watches THEN coalesce(w.workers, 0) END AS workers
+FROM jobq.queues q
+	CROSS JOIN LATERAL (SELECT q.privileges && '{read,consume,manage}'
+		OR pg_has_role('pg_monitor', 'USAGE')) u (watches)
+	LEFT JOIN LATERAL (SELECT p.kind
+		FROM problem p
+		WHERE u.watches AND (p.queue = q.queue
+			OR p.kind IN ('disabled', 'not_adopted', 'stalled_commit', 'standby'))
+		ORDER BY p.ordinality
+		LIMIT 1) p ON true
+	LEFT JOIN (SELECT w.queue, count(*) AS workers
+		FROM jobq.workers w
+		WHERE w.state <> 'silent' AND (w.jobs > 0 OR w.library IS DISTINCT FROM 'executor')
+		GROUP BY w.queue) w ON w.queue = q.queue
+ORDER BY q.runs_commands, q.runs_commands AND p.kind IS NULL AND NOT q.paused, q.queue;
+
+COMMENT ON VIEW jobq.status IS
+'Summarizes each queue''s health in one short row. `ready`, `active`, `dead` and oldest_ready_age
+come from the queues view. If you have only the `enqueue` privilege, `condition` and `workers` are
+NULL. Every query on this view checks all queues; to check one, pass it to problems().
+
+Your application''s queues come first, by name. The queues of SQL commands follow, starting with
+those that are paused or have a problem.';
+
+CREATE FUNCTION jobq._error_summary(error text)
+	RETURNS text LANGUAGE sql IMMUTABLE
+RETURN split_part(regexp_replace(ltrim(error, E' \r\n'),
+	E'^command failed( [(]SQLSTATE .{5}[)])\nERROR: ([^\n]*)', E'\\2\\1'), E'\n', 1);
+CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq._error_summary');
+
+COMMENT ON FUNCTION jobq._error_summary IS
+'Internal: returns the line of an error to show in a list. That is its first line, except that a SQL
+command''s message is on the second, where it stays out of error kinds and events.';
+
 CREATE OR REPLACE FUNCTION jobq_internal.enqueue_received(o jobq.outbox) RETURNS jobq.outbox
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 	SET DateStyle = 'ISO, YMD' SET IntervalStyle = postgres SET TimeZone = 'UTC'
@@ -1164,6 +1211,7 @@ call it last, and a superuser calls it after pg_upgrade.';
 
 GRANT EXECUTE ON ROUTINE jobq.schedule_sql, jobq.enqueue_sql TO PUBLIC;
 GRANT SELECT ON jobq.commands TO PUBLIC;
+GRANT EXECUTE ON ROUTINE jobq._error_summary TO PUBLIC;
 
 DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;
 SELECT jobq_internal.compact_pg_depend();

@@ -193,6 +193,8 @@ export function hasPrivilege(queue, privilege) {
 	return queues.get(queue)?.privileges.includes(privilege) ?? false;
 }
 
+export const runsCommands = (queue) => queues.get(queue)?.runs_commands ?? false;
+
 export const isPaused = (queue) => queues.get(queue)?.paused;
 
 // Returns true if the queue is visible to the role, but the role lacks the given right: "reads"

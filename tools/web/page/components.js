@@ -99,6 +99,16 @@ export function panel({ heading, about, aside }, ...content) {
 	);
 }
 
+// A list of labeled values for a panel. Facts without a value are skipped.
+export const factList = (facts) =>
+	h(
+		'dl',
+		{ class: 'facts inside' },
+		Object.entries(facts)
+			.filter(([, value]) => value)
+			.map(([label, value]) => [h('dt', null, label), h('dd', null, value)]),
+	);
+
 // A placeholder for a panel with nothing to list.
 export const emptyState = (symbol, text, ...hint) =>
 	h(

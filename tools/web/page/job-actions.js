@@ -1,7 +1,7 @@
 // The job screen's buttons and their dialogs.
 
 import { actionButton } from './actions.js';
-import { session } from './api.js';
+import { hasPrivilege, runsCommands, session } from './api.js';
 import { countUnfinishedChildren, hasMoreChildren } from './children.js';
 import { buttonGroup } from './components.js';
 import { cancelOptions, CONFIRMATION_TEXT, enqueuedMessage, runNowOptions } from './fixes.js';
@@ -184,6 +184,8 @@ export function jobButtons(job, { at, reasons, children }) {
 	const { id, queue, state } = job;
 	const isDead = state === 'dead';
 	const isWaiting = WAITING.includes(state);
+	// Only members of a command's role can add runs or choose a payload, and no grant changes that.
+	const maySteer = !runsCommands(queue) || hasPrivilege(queue, 'enqueue');
 	return buttonGroup(
 		isDead &&
 			!reasons.some((r) => r.fix_function === 'unblock_group') &&
@@ -191,11 +193,11 @@ export function jobButtons(job, { at, reasons, children }) {
 		isDead &&
 			job.has_steps &&
 			actionButton('Run again', { ...startOverOptions(job, children), icon: 'retry' }),
-		job.can_rerun && rerunButton(job, children),
+		job.can_rerun && maySteer && rerunButton(job, children),
 		STARTABLE.includes(state) &&
 			actionButton('Run now', { ...runNowOptions(id, state), queue, icon: 'play' }),
 		isWaiting && rescheduleButton(job, at),
-		session.payloads && (isWaiting || isDead) && editPayloadButton(job, children),
+		session.payloads && maySteer && (isWaiting || isDead) && editPayloadButton(job, children),
 		isWaiting || state === 'active' ? cancelButton(job, children) : deleteButton(job),
 	);
 }

@@ -2,8 +2,9 @@
 
 import { copyButton } from './actions.js';
 import { queueUrl } from './urls.js';
-import { fetchIfAllowed, fetchRows, session } from './api.js';
+import { fetchIfAllowed, fetchRows, runsCommands, session } from './api.js';
 import { childPanel, childrenToRetry } from './children.js';
+import { commandPanel, commandScheduleLink } from './commands.js';
 import { h } from './dom.js';
 import { fixButton, fixCommand, parseJobIds, skipButton } from './fixes.js';
 import {
@@ -26,6 +27,7 @@ import {
 	code,
 	colored,
 	emptyState,
+	factList,
 	faint,
 	joinWithDots,
 	pageHeader,
@@ -158,18 +160,29 @@ function detailsPanel(job, { at, timeline }) {
 		Expires: time(job.expires_at),
 		Progress:
 			job.progress &&
+			!job.notice &&
 			code([withRevealButtons(job.progress, job), ellipsis(job, 'progress', 1000)]),
 	};
-	return panel(
-		{ heading: 'Details' },
-		h(
-			'dl',
-			{ class: 'facts inside' },
-			Object.entries(facts)
-				.filter(([, value]) => value)
-				.map(([label, value]) => [h('dt', null, label), h('dd', null, value)]),
-		),
-	);
+	return panel({ heading: 'Details' }, factList(facts));
+}
+
+// Shows a job's SQL command. A scheduled run has none until it starts.
+function jobCommandPanel(job) {
+	const text = (column) =>
+		job[column] && code([withRevealButtons(job[column], job), ellipsis(job, column, 1000)]);
+	const schedule = commandScheduleLink(job.queue);
+	return commandPanel(job, job.sql && withRevealButtons(job.sql, job), {
+		Schedule: schedule && [
+			schedule,
+			job.state !== 'active' && faint(' (each attempt runs the schedule’s latest SQL)'),
+		],
+		'Latest notice': text('notice'),
+		Warnings: job.warnings > 0 && [
+			badge('warning', formatNumber(job.warnings)),
+			' ',
+			text('warning'),
+		],
+	});
 }
 
 // Shows one of the job's JSON columns, with syntax highlighting for object keys.
@@ -237,7 +250,9 @@ function errorPanels(job, timeline) {
 				? 'before a manual retry'
 				: `${numbers.length > 1 ? 'in attempts' : 'in attempt'} ` +
 					`${formatList(numbers, 4)}`;
-		const [first, ...lines] = error.split(/(?<=\n)/);
+		// A command's message is on the second line, so highlight both.
+		const [first] = /^(?:command failed .*\n)?[^\n]*\n?/.exec(error);
+		const lines = error.slice(first.length).split(/(?<=\n)/);
 		const cancelled = attempts.every((a) => a.state === 'cancelled');
 		return panel(
 			{
@@ -285,7 +300,7 @@ function logPanel(job, lines) {
 		lines.length > 0 &&
 		panel(
 			{
-				heading: 'Log',
+				heading: job.role ? 'Notices' : 'Log',
 				about: lines[0].more
 					? `up to line ${formatNumber(lines.at(-1).line_no)}; later lines are not shown`
 					: `${lines[0].line_no > 1 ? 'the last ' : ''}` +
@@ -374,6 +389,7 @@ export default {
 						explanationRows(job, data),
 						childPanel(job, data),
 					),
+					(job.role || runsCommands(job.queue)) && jobCommandPanel(job),
 					graphPanel(job, graph),
 					timelinePanel(job, data),
 					errorPanels(job, timeline),

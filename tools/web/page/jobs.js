@@ -301,6 +301,7 @@ export function jobTable(jobs, state, at, queue) {
 				head: 'Name',
 				cell: (job) => [
 					orDash(jobName(job.name)),
+					job.sql && mobileOnly(h('div', { class: 'excerpt' }, code(job.sql))),
 					isBlocked && mobileOnly(describeWait(job.waits)),
 				],
 			},
@@ -343,11 +344,17 @@ export function jobTable(jobs, state, at, queue) {
 				class: 'apart clip wide',
 				cell: (job) => code(job.error),
 			},
-			session.payloads && {
-				head: 'Payload',
-				class: 'apart clip optional',
-				cell: (job) => job.payload && faint(code(job.payload)),
+			some('sql') && {
+				head: 'Command',
+				class: 'apart clip wide',
+				cell: (job) => code(job.sql),
 			},
+			session.payloads &&
+				!jobs.every((job) => job.sql) && {
+					head: 'Payload',
+					class: 'apart clip optional',
+					cell: (job) => job.payload && faint(code(job.payload)),
+				},
 			{
 				head,
 				class: suspended || state === 'all' ? 'num wide' : 'num',

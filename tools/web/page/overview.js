@@ -2,7 +2,13 @@
 
 import { noAccessPanel, viewButton } from './actions.js';
 import { queueUrl } from './urls.js';
-import { fetchCached, internalQueues, showsInternalQueues, toggleInternalQueues } from './api.js';
+import {
+	fetchCached,
+	internalQueues,
+	runsCommands,
+	showsInternalQueues,
+	toggleInternalQueues,
+} from './api.js';
 import { h } from './dom.js';
 import {
 	backlogChart,
@@ -25,6 +31,7 @@ import {
 	epochSeconds,
 	formatAge,
 	formatDuration,
+	formatNumber,
 	formatRounded,
 	pluralize,
 	sum,
@@ -53,7 +60,9 @@ import { mayBeTruncated, problemBadge, problemList, problemRow } from './problem
 import { pauseButton } from './queue.js';
 
 const MAX_PER_KIND = 3;
+const MAX_UNFOLDED = 3; // this few healthy command queues aren't worth hiding
 let showAll = false; // true if the problem list is expanded
+let showAllCommands = false; // true if healthy command queues are listed too
 
 // Picks the problems for the collapsed list: the most severe, with at most MAX_PER_KIND of each
 // kind. Phones get fewer, because their taller rows would push the queues too far down.
@@ -153,12 +162,15 @@ function problemMarker(problems, kinds) {
 }
 
 // Percentiles can't be combined across queues, so the wait time chart shows only the queue with the
-// longest recent waits.
+// longest recent waits, preferring the application's queues to those of SQL commands.
 function charts({ flows, problems }) {
 	const list = [...flows.values()];
 	const waited = (f, steps) => Math.max(0, ...f.wait_p95.slice(-steps));
 	const [slowest] = list.toSorted(
-		(a, b) => waited(b, 5) - waited(a, 5) || waited(b, 60) - waited(a, 60),
+		(a, b) =>
+			runsCommands(a.queue) - runsCommands(b.queue) ||
+			waited(b, 5) - waited(a, 5) ||
+			waited(b, 60) - waited(a, 60),
 	);
 	return (
 		slowest &&
@@ -196,8 +208,8 @@ function oldestJobAge(q, data) {
 		: [faint('blocked '), h('span', { class: 'whole' }, formatAge(held))];
 }
 
-function queueTable(data) {
-	const { queues, problems, flows, minutes } = data;
+function queueTable(label, queues, data) {
+	const { problems, flows, minutes } = data;
 	const problemOf = new Map(problems.toReversed().map((p) => [p.queue, p]));
 	const rank = (q) =>
 		problemOf.has(q.queue) ? problems.indexOf(problemOf.get(q.queue)) : problems.length;
@@ -211,7 +223,7 @@ function queueTable(data) {
 		return f && sparkline(label, tone, trimBeforeStartup(f, values(f)), format);
 	};
 	return table(
-		'Queues',
+		label,
 		[
 			{
 				head: 'Queue',
@@ -273,6 +285,51 @@ function queueTable(data) {
 	);
 }
 
+// Every scheduled command has its own queue, so there can be hundreds. List those that are paused
+// or have a problem, and add up the rest.
+function commandQueuesPanel(queues, data) {
+	const troubled = new Set(data.problems.map((p) => p.queue));
+	const healthy = queues.filter((q) => !q.paused && !troubled.has(q.queue));
+	const folded = healthy.length > MAX_UNFOLDED ? healthy : [];
+	const shown = showAllCommands ? queues : queues.filter((q) => !folded.includes(q));
+	const counts = ['active', 'ready', 'delayed', 'pending', 'dead'].map((state) => {
+		const n = sum(folded, (q) => q[state]);
+		return n > 0 && `${formatNumber(n)} ${state}`;
+	});
+	return panel(
+		{
+			heading: 'SQL commands',
+			about: pluralize(queues.length, 'queue', queues[0].more),
+			aside:
+				folded.length > 0 &&
+				viewButton(
+					showAllCommands ? 'Hide healthy queues' : `Show all ${queues.length}`,
+					() => {
+						showAllCommands = !showAllCommands;
+					},
+					'plain push',
+				),
+		},
+		shown.length > 0 && queueTable('Command queues', shown, data),
+		shown.length < queues.length &&
+			h(
+				'footer',
+				null,
+				`${pluralize(folded.length, shown.length > 0 ? 'other queue' : 'queue')}`,
+				folded.every((q) => q.watches) && ' with no problems',
+				`: ${joinWithDots(...counts) || 'all idle'}`,
+			),
+	);
+}
+
+// Removes SQL commands from the job name statistics, including from each name's share of the time.
+function withoutCommands(names) {
+	const seconds = sum(names, (n) => (runsCommands(n.queue) ? n.run_seconds : 0));
+	return names
+		.filter((n) => !runsCommands(n.queue))
+		.map((n) => ({ ...n, all_seconds: n.all_seconds - seconds }));
+}
+
 function internalQueuesButton() {
 	const { length } = internalQueues();
 	const verb = showsInternalQueues ? 'Hide' : 'Show';
@@ -309,12 +366,15 @@ export default {
 		return { ...flows, names, workers: workers.rows };
 	},
 	draw(data) {
-		const { at, queues, workers, names } = data;
+		const { at, queues, workers } = data;
+		const commandQueues = queues.filter((q) => q.runs_commands);
+		const appQueues = queues.filter((q) => !q.runs_commands);
+		const names = withoutCommands(data.names);
 		const [flow] = data.flows.values();
 		const more = queues[0]?.more;
 		const unwatched = queues.filter((q) => !q.watches);
 		const watches = unwatched.length < queues.length;
-		const readable = queues.filter((q) => q.reads);
+		const readable = appQueues.filter((q) => q.reads);
 		const liveWorkers = new Set(
 			workers.filter((w) => w.state !== 'silent').map((w) => w.worker),
 		);
@@ -323,7 +383,9 @@ export default {
 				at,
 				'Overview',
 				joinWithDots(
-					pluralize(queues.length, 'queue', more),
+					pluralize(appQueues.length, 'queue', more),
+					commandQueues.length > 0 &&
+						pluralize(commandQueues.length, 'command queue', more),
 					watches && pluralize(liveWorkers.size, 'worker', workers[0]?.more),
 					pluralize(
 						sum(queues, (q) => q.active),
@@ -338,14 +400,16 @@ export default {
 			chartRestartNotice(data),
 			charts(data),
 			slowdownPanel(data),
-			panel(
-				{
-					heading: 'Queues',
-					about: flow && `sparklines show ${coveredPeriod(flow)}`,
-					aside: internalQueuesButton(),
-				},
-				queues.length > 0 ? queueTable(data) : noQueues(),
-			),
+			(appQueues.length > 0 || commandQueues.length === 0 || internalQueues().length > 0) &&
+				panel(
+					{
+						heading: 'Queues',
+						about: flow && `sparklines show ${coveredPeriod(flow)}`,
+						aside: internalQueuesButton(),
+					},
+					appQueues.length > 0 ? queueTable('Queues', appQueues, data) : noQueues(),
+				),
+			commandQueues.length > 0 && commandQueuesPanel(commandQueues, data),
 			names.length > 0 && namePanel(names, readable),
 		];
 	},

@@ -1,6 +1,7 @@
 // Renders the rows from problems(), each with its cause, its impact and a button to fix it.
 
-import { problemJobs, queueUrl } from './urls.js';
+import { problemJobs, queueUrl, scheduleUrl } from './urls.js';
+import { runsCommands } from './api.js';
 import { bulkButton } from './bulk.js';
 import { h } from './dom.js';
 import { fixButton, fixCommand, parseJobIds } from './fixes.js';
@@ -24,6 +25,7 @@ const DATED_BY_OLDEST_JOB = [
 	'group_cool_down',
 	'handler_concurrency',
 	'handlers_stopped',
+	'max_commands',
 	'no_executor',
 	'no_worker',
 	'rate_limit',
@@ -45,6 +47,8 @@ const errorSuffix = (p) =>
 const groupSubject = (p) =>
 	p.key ? `Group ${p.key} in ${p.queue} is` : `More groups in ${p.queue} are`;
 
+const handlerSubject = (p) => `${runsCommands(p.queue) ? 'A command' : 'A handler'} for ${p.queue}`;
+
 const isOneRun = (p) => p.last_at === p.began_at;
 const runCount = (p) => (isOneRun(p) ? 'a run' : 'several runs');
 
@@ -60,8 +64,8 @@ const PROBLEM_LABELS = {
 		(p) => `In-database handlers for ${p.queue} are stopped`,
 	],
 	no_executor: ['No executor', (p) => `No executor is running handlers for ${p.queue}`],
-	unconfirmed_handler: ['Not confirmed', (p) => `A handler for ${p.queue} is not confirmed`],
-	unusable_handler: ['Handler broken', (p) => `A handler for ${p.queue} cannot run`],
+	unconfirmed_handler: ['Not confirmed', (p) => `${handlerSubject(p)} is not confirmed`],
+	unusable_handler: ['Handler broken', (p) => `${handlerSubject(p)} cannot run`],
 	outbox_stalled: ['Outbox stalled', (p) => `Outbox ${p.key} is stalled`],
 	outbox_incomplete: ['Resend needed', (p) => `Jobs from outbox ${p.key} may be missing`],
 	outbox_refused: ['Jobs rejected', (p) => `Jobs from outbox ${p.key} were rejected`],
@@ -102,6 +106,18 @@ const PROBLEM_LABELS = {
 	late_schedule: ['Schedule late', (p) => `Schedule ${p.key} is overdue`],
 	missed_schedule: ['Run missed', (p) => `Schedule ${p.key} has missed ${runCount(p)}`],
 	skipped_schedule: ['Run skipped', (p) => `Schedule ${p.key} has skipped ${runCount(p)}`],
+	long_command: [
+		'Running long',
+		(p) => `Schedule ${p.key} is skipping runs while one is still running`,
+	],
+	max_commands: ['At limit', (p) => `Commands in ${p.queue} are waiting for a free process`],
+	command_warning: [
+		'Warning',
+		(p) =>
+			p.key
+				? `The last run of schedule ${p.key} raised a warning`
+				: `${pluralize(p.jobs, 'command')} in ${p.queue} raised a warning`,
+	],
 	stuck_jobs: ['Jobs stuck', (p) => `Jobs in ${p.queue} depend on a job that will not complete`],
 	backlog: ['Behind', (p) => `${p.queue} is falling behind`],
 	lost_leases: ['Leases expiring', (p) => `Leases in ${p.queue} keep expiring`],
@@ -159,6 +175,18 @@ export function problemDetail(p, workers = []) {
 				p.error && ['For example, ', code(p.error), '. '],
 				`The most recent job failed at ${formatMinute(p.last_at)}. `,
 				viewJobs,
+			];
+		case 'command_warning':
+			return [
+				job,
+				' completed, but may have skipped some of its work',
+				p.error ? [': ', code(p.error)] : '.',
+			];
+		case 'long_command':
+			return [
+				renderMessage(p.message),
+				' ',
+				h('a', { href: scheduleUrl(p.key) }, 'View runs'),
 			];
 		case 'retrying_jobs':
 			return [renderMessage(p.message), lastError, ' ', p.job_id && [job, ' · '], viewJobs];

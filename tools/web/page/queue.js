@@ -3,6 +3,7 @@
 import { actionButton, noAccessPanel } from './actions.js';
 import { parseQuery } from './urls.js';
 import { fetchCached, fetchRows, lacksAccess } from './api.js';
+import { commandScheduleLink } from './commands.js';
 import { h } from './dom.js';
 import { enqueuedMessage, fixButton } from './fixes.js';
 import {
@@ -196,6 +197,8 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 			),
 		);
 	}
+	if (rows.length === 0 && q.runs_commands && q.ready === 0)
+		return reasonRow('completed', 'No commands are waiting to start.');
 	if (rows.length === 0 && !q.reads && q.group_concurrency && q.ready > 0)
 		return reasonRow('notice', 'Ready jobs are waiting for workers or a group limit.');
 	return rows.length > 0
@@ -210,6 +213,12 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 }
 
 function concurrencyTile(q, workers) {
+	if (q.runs_commands && !q.concurrency) {
+		const limit = commandScheduleLink(q.queue)
+			? 'Runs never overlap'
+			: 'Up to half of jobq.max_commands';
+		return tile('Concurrency', formatNumber(q.active), 'active', limit);
+	}
 	const usableSlots = (w) => (w.state === 'draining' ? w.jobs : w.slots);
 	const slots = q.concurrency ?? (workers.every((w) => w.slots) ? sum(workers, usableSlots) : 0);
 	return slots > 0
@@ -267,6 +276,11 @@ function groupTile({ groups, moreGroups, groupsAge }) {
 }
 
 function workerTile(q, all, liveWorkers) {
+	if (q.runs_commands) {
+		const schedule = commandScheduleLink(q.queue);
+		const source = schedule ? ['From schedule ', schedule] : 'From enqueue_sql()';
+		return tile('SQL commands run as', q.owner, '', h('small', null, source));
+	}
 	if (!q.watches) return tile('Workers', '–', '', 'Your role cannot view workers');
 	const draining = all.filter((w) => w.state === 'draining').length;
 	return all.length === 0
@@ -337,12 +351,14 @@ export default {
 				at,
 				heading,
 				joinWithDots(
-					q.watches && pluralize(liveWorkers.length, 'worker', workers[0]?.more),
+					q.watches &&
+						!q.runs_commands &&
+						pluralize(liveWorkers.length, 'worker', workers[0]?.more),
 					`${pluralize(q.max_attempts, 'attempt')} per job`,
-					`lease ${formatDuration(q.lease)}`,
+					!q.runs_commands && `lease ${formatDuration(q.lease)}`,
 				),
 				rangeSwitch(),
-				buttonGroup(enqueueButton(q), limitsButton(q), pauseButton(q)),
+				buttonGroup(!q.runs_commands && enqueueButton(q), limitsButton(q), pauseButton(q)),
 			),
 			h(
 				'section',

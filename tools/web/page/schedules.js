@@ -1,13 +1,13 @@
 // The Schedules screen: recent results and next run times, or a single schedule's run history.
 
 import { actionButton } from './actions.js';
-import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
+import { parseQuery, queueFilterForm, queueUrl, scheduleUrl, screenUrl } from './urls.js';
 import { fetchRows } from './api.js';
+import { commandPanel } from './commands.js';
 import { h } from './dom.js';
 import { runScheduleOptions, scheduleResumedMessage } from './fixes.js';
 import {
 	capitalize,
-	epochSeconds,
 	formatDuration,
 	formatTimestamp,
 	pluralize,
@@ -19,7 +19,9 @@ import {
 	badge,
 	breadcrumb,
 	code,
+	colored,
 	emptyState,
+	factList,
 	faint,
 	field,
 	jobLink,
@@ -38,6 +40,7 @@ import { problemList } from './problems.js';
 
 const PAGE_SIZE = 100; // the "schedules" statement returns an extra row if there is a next page
 const MAX_PROBLEMS = 5;
+const COMMAND_KINDS = ['long_command', 'command_warning'];
 // The URL is #schedules/NAME for a single schedule, and #schedules//FILTERS for the list.
 const LIST_PATH = 'schedules/';
 
@@ -118,16 +121,7 @@ function timingPanel(s) {
 		'Time zone': s.timezone,
 		'Next run': s.state === 'active' && nextRunTime(s),
 	};
-	return panel(
-		{ heading: 'Timing' },
-		h(
-			'dl',
-			{ class: 'facts inside' },
-			Object.entries(facts)
-				.filter(([, value]) => value)
-				.map(([label, value]) => [h('dt', null, label), h('dd', null, value)]),
-		),
-	);
+	return panel({ heading: 'Timing' }, factList(facts));
 }
 
 function scheduleTable(schedules, at) {
@@ -138,7 +132,7 @@ function scheduleTable(schedules, at) {
 				head: 'Schedule',
 				main: true,
 				cell: (s) => [
-					jobName(s.name, `#schedules/${encodeURIComponent(s.name)}`),
+					jobName(s.name, scheduleUrl(s.name)),
 					mobileOnly('next: ', nextRunCell(s, at)),
 				],
 			},
@@ -183,7 +177,10 @@ function scheduleTable(schedules, at) {
 			{
 				head: 'Queue',
 				class: 'wide',
-				cell: (s) => nameLabel(s.queue, queueUrl(s.queue), 'link'),
+				cell: (s) => [
+					nameLabel(s.queue, queueUrl(s.queue), 'link'),
+					s.sql && h('div', { class: 'faint second-line excerpt' }, code(s.sql)),
+				],
 			},
 			actionColumn(scheduleButtons, 'stacked'),
 		],
@@ -192,29 +189,54 @@ function scheduleTable(schedules, at) {
 	);
 }
 
-function runTable(runs) {
+// Lists what a run left behind, one line each. A command's result is a tag, which needs no quotes.
+function runDetails(r, isCommand) {
+	const result = isCommand ? r.result?.replace(/^"|"$/g, '') : r.result;
+	return [
+		code(r.error ?? result),
+		r.warned && [colored('warning', 'Warning'), ' ', code(r.warning)],
+		r.sql && [
+			h('a', { class: 'link', href: `#job/${r.id}` }, 'Ran other SQL:'),
+			' ',
+			code(r.sql),
+		],
+		r.detail && faint(r.detail),
+	]
+		.filter(Boolean)
+		.map((line) => h('div', { class: 'excerpt' }, line));
+}
+
+function runTable(runs, isCommand) {
 	return table(
 		'Past runs',
 		[
-			{ head: 'Due', main: true, cell: (r) => timeElement(r.scheduled_at) },
-			{ head: 'Result', cell: runBadge },
+			{
+				head: 'Due',
+				main: true,
+				cell: (r) => [timeElement(r.scheduled_at), mobileOnly(runDetails(r, isCommand))],
+			},
+			{
+				head: 'Outcome',
+				cell: (r) => [
+					runBadge(r),
+					r.duration !== null && mobileOnly(formatDuration(r.duration)),
+				],
+			},
 			{ head: 'Job', class: 'wide', cell: (r) => orDash(r.id && jobLink(r.id)) },
+			{
+				head: 'Started',
+				class: 'wide',
+				cell: (r) => orDash(r.started_at && timeElement(r.started_at)),
+			},
 			{
 				head: 'Run time',
 				class: 'num wide',
-				cell: (r) =>
-					orDash(
-						r.started_at &&
-							r.finished_at &&
-							formatDuration(
-								epochSeconds(r.finished_at) - epochSeconds(r.started_at),
-							),
-					),
+				cell: (r) => orDash(formatDuration(r.duration)),
 			},
 			{
-				head: 'Detail',
+				head: 'Result',
 				class: 'apart clip most wide',
-				cell: (r) => code(r.error) ?? r.detail,
+				cell: (r) => runDetails(r, isCommand),
 			},
 		],
 		runs,
@@ -236,11 +258,12 @@ function pageLinks(values, nextAfter) {
 	);
 }
 
-// Lists failing schedules separately, since they might not be on the current page.
-function problemPanel(data, queue) {
+// Lists problems that the table doesn't show: a command's warnings and long runs, and if the list
+// is paged, any failing schedule.
+function problemPanel(data, queue, paged) {
 	const problems = data.problems.filter(
 		(p) =>
-			p.kind.endsWith('_schedule') &&
+			(p.kind.endsWith('_schedule') ? paged : COMMAND_KINDS.includes(p.kind) && p.key) &&
 			p.severity !== 'notice' &&
 			p.queue === (queue ?? p.queue),
 	);
@@ -285,6 +308,7 @@ export default {
 		const { at, rows, nextAfter, runs, queues } = data;
 		const values = parseQuery(query);
 		const paged = Boolean(nextAfter || values.start_after);
+		const isCommand = Boolean(chosen) && typeof rows[0]?.search_path === 'string';
 		const unsuccessful = rows.filter((s) => s.runs && isUnsuccessful(s.runs.at(-1)));
 		return [
 			chosen
@@ -298,7 +322,8 @@ export default {
 								`${unsuccessful.length} with an unsuccessful last run`,
 						),
 					),
-			paged && problemPanel(data, values.queue),
+			(!chosen || isCommand) &&
+				problemPanel(data, chosen ? rows[0].queue : values.queue, paged),
 			h(
 				'section',
 				{ class: 'panel', 'data-key': 'schedules' },
@@ -314,13 +339,14 @@ export default {
 					: noSchedules(chosen, query),
 				pageLinks(values, nextAfter),
 			),
+			isCommand && commandPanel(rows[0], rows[0].sql),
 			chosen && rows.map(timingPanel),
 			runs &&
 				rows.length > 0 &&
 				panel(
 					{ heading: 'Past runs', about: 'up to 100, newest first' },
 					runs.length > 0
-						? runTable(runs)
+						? runTable(runs, isCommand)
 						: emptyState('delayed', 'This schedule has not run yet.'),
 				),
 		];

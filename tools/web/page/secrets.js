@@ -36,6 +36,7 @@ const isSecret = (words, value = '') =>
 // because the text may have been truncated.
 const URL_PASSWORD = /(:\\?\/\\?\/[^\s:/"[]*:)(?!\d{1,5}\b(?![^\s"/]*@))([^\s"@]+(?:@[^\s"@/]*)*)/g;
 const BEARER = /\b(Bearer )[\w.~+/=-]{8,}/g;
+const SQL_PASSWORD = /\b(password\s+)(?:E'(?:[^'\\]|\\.|'')*|'(?:[^']|'')*)'?/gi;
 const KEY = /(?<![\w-])([\w-]+)\\?["']?[\])]? ?(?:=>|=|:(?!:)) */g;
 
 // Matches a value in free text: a quoted string, a bracketed expression, or a single word
@@ -52,10 +53,11 @@ const VALUE = new RegExp(
 	'imy',
 );
 
-// Masks URL passwords, bearer tokens, and secrets in key=value or "key": "value" pairs.
+// Masks URL and SQL passwords, bearer tokens, and secrets in key=value or "key": "value" pairs.
 function maskedText(original) {
 	const text = original
 		.replace(URL_PASSWORD, (_, user, rest) => user + MASK + (/@[^@]*$/.exec(rest)?.[0] ?? ''))
+		.replace(SQL_PASSWORD, `$1${MASK}`)
 		.replace(BEARER, `$1${MASK}`);
 	let shown = '';
 	let done = 0;
@@ -103,7 +105,16 @@ function maskedJson(json) {
 
 // The columns in read.sql that can contain secrets.
 const JSON_COLUMNS = ['payload', 'headers', 'result', 'progress', 'fields'];
-const TEXT_COLUMNS = ['error', 'message', 'detail', 'unique_key', 'pause_reason'];
+const TEXT_COLUMNS = [
+	'error',
+	'message',
+	'detail',
+	'unique_key',
+	'pause_reason',
+	'sql',
+	'notice',
+	'warning',
+];
 
 // Returns a copy of a result row with its secrets masked. The original is kept in `unmasked`.
 export function masked(row) {

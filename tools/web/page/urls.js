@@ -22,6 +22,8 @@ const toAddress = (...parts) => '#' + parts.map(encodeURIComponent).join('/').re
 export const queueUrl = (queue, state = '', values = {}) =>
 	toAddress('queue', queue, state, toQuery(values));
 
+export const scheduleUrl = (name) => `#schedules/${encodeURIComponent(name)}`;
+
 export const membersUrl = (id, state, start_after = '') =>
 	toAddress('members', id, state, start_after);
 

@@ -1,7 +1,7 @@
 // The Workers screen: each worker's status, slot usage, failures and application version.
 
 import { queueUrl, screenUrl } from './urls.js';
-import { fetchCached, fetchRows, hasPrivilege } from './api.js';
+import { fetchCached, fetchRows, hasPrivilege, runsCommands } from './api.js';
 import { h } from './dom.js';
 import { fixButton } from './fixes.js';
 import {
@@ -173,7 +173,7 @@ function workerButtons(w) {
 	const held = w.rows.filter((row) => row.jobs > 0);
 	const managed = held.filter((row) => hasPrivilege(row.queue, 'manage'));
 	const jobs = managed.length > 0 ? managed : held;
-	if (w.library === 'executor') return null;
+	if (w.library === 'executor' || held.some((row) => runsCommands(row.queue))) return null;
 	return [
 		jobs.length > 0 &&
 			fixButton(
@@ -348,7 +348,7 @@ export default {
 			workers.length > 0 &&
 				summaryTiles(
 					workers,
-					queues.filter((q) => q.watches),
+					queues.filter((q) => q.watches && !q.runs_commands),
 					version,
 				),
 			panel(
