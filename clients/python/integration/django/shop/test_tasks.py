@@ -343,6 +343,15 @@ class Admin(TestCase):
         for page in ("add/", f"{dead.id}/delete/", "?state=x", "?queue=x", "?start_after=x", "0/"):
             self.assertIn(self.client.get(f"/admin/jobq/job/{page}").status_code, (400, 404))
 
+    def test_admin_pages_show_commands_after_the_applications_queues(self):
+        self.client.force_login(User.objects.create_superuser("root"))
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT jobq.create_queue('web'), jobq.enqueue_sql('ANALYZE zelda')")
+            job = cursor.fetchone()[1]
+        queues = self.client.get("/admin/jobq/job/").context["queues"]
+        self.assertRegex(queues[-1]["queue"], "^sql@")
+        self.assertContains(self.client.get(f"/admin/jobq/job/{job}/"), "ANALYZE zelda")
+
     def test_admin_pages_show_only_jobs_the_database_role_can_read(self):
         self.client.force_login(User.objects.create_superuser("root"))
         job = f"/admin/jobq/job/{echo.enqueue('ada').id}/"

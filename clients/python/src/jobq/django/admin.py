@@ -94,7 +94,7 @@ class JobAdmin(admin.ModelAdmin):
         queues = _query_rows(
             database,
             f"SELECT queue, paused, {', '.join(COUNTED_STATES)} FROM jobq.queues"
-            " WHERE privileges && '{consume,manage,read}' ORDER BY queue",
+            " WHERE privileges && '{consume,manage,read}' ORDER BY runs_commands, queue",
         )
         names = [row["queue"] for row in queues]
         queue = request.GET.get("queue", names[0] if names else None)
@@ -105,7 +105,7 @@ class JobAdmin(admin.ModelAdmin):
         if names:
             sql = (
                 "SELECT job_id, name, attempt, enqueued_at, finished_at, next,"
-                " split_part(last_error, E'\\n', 1) AS error FROM jobq.list_jobs(%s, %s, %s)"
+                " jobq._error_summary(last_error) AS error FROM jobq.list_jobs(%s, %s, %s)"
             )
             try:
                 jobs = _query_rows(database, sql, queue, state, request.GET.get("start_after"))
@@ -137,6 +137,9 @@ class JobAdmin(admin.ModelAdmin):
         fields = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
         fields += ["enqueued_at", "run_at", "started_at", "finished_at"]
         texts = [("Arguments", "payload", _pretty_json(job.payload))]
+        sql = "SELECT command FROM jobq.commands WHERE job_id = %s"
+        for row in _query_rows(database, sql, str(job_id)):
+            texts.insert(0, ("SQL command", "sql", row["command"]))
         if job.result_dropped is not None:
             message = f"The return value was dropped: {job.result_dropped}"
             texts.append(("Return value", "message", message))
