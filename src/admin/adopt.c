@@ -345,14 +345,15 @@ static void
 report_unconfirmed_handlers(void)
 {
 	static SpiStatement query = {
-		.sql = "SELECT function, message FROM jobq_internal.unconfirmed_handler ORDER BY message",
+		.sql = "SELECT CASE function WHEN '' THEN format('the commands in queue \"%s\"', queue)"
+			   " ELSE 'handler function ' || function END, message"
+			   " FROM jobq_internal.unconfirmed_handler ORDER BY message",
 		.expected = SPI_OK_SELECT};
 	uint64 n = spi_run(&query, NULL, NULL);
 	bool isnull;
 
 	for (uint64 i = 0; i < n; i++)
-		ereport(WARNING, (errmsg("handler function %s cannot run",
-								 TextDatumGetCString(spi_value(i, 1, &isnull))),
+		ereport(WARNING, (errmsg("%s cannot run", TextDatumGetCString(spi_value(i, 1, &isnull))),
 						  errhint("%s", TextDatumGetCString(spi_value(i, 2, &isnull)))));
 }
 

@@ -36,7 +36,6 @@
 #include "base/role_session.h"
 #include "base/subtransaction.h"
 #include "commands/command_run.h"
-#include "commands/command_text.h"
 #include "jobs/job_command.h"
 #include "jobs/run_log.h"
 #include "shmem/executor_slots.h"
@@ -79,7 +78,7 @@ command_exit(int code, Datum arg)
 static bool
 check_role(void *role)
 {
-	command_check_role(*(Oid *) role);
+	role_session_check_login(*(Oid *) role);
 	return true;
 }
 
@@ -183,6 +182,9 @@ start_session(const CommandJob *run)
 	/* As a client's startup options, these outrank the role's settings and survive RESET. */
 	SetConfigOption("application_name", run->label, PGC_USERSET, PGC_S_CLIENT);
 	SetConfigOption("search_path", run->command.search_path, PGC_USERSET, PGC_S_CLIENT);
+	/* We are our own client, and must receive every warning. */
+	if (client_min_messages > WARNING)
+		SetConfigOption("client_min_messages", "warning", PGC_USERSET, PGC_S_CLIENT);
 	process_session_preload_libraries();
 	CommitTransactionCommand();
 	MemoryContextSwitchTo(executor.batch_context);

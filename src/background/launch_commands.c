@@ -175,11 +175,11 @@ launch_commands(void)
 
 		if (capacity.nrunning >= capacity.limit)
 			break;
-		if ((!is_one_off || capacity.none_offs < capacity.one_off_limit) && may_start(demand) &&
-			start_command(demand))
+		if ((!is_one_off || capacity.nrunning_one_offs < capacity.one_off_limit) &&
+			may_start(demand) && start_command(demand))
 		{
 			capacity.nrunning++;
-			capacity.none_offs += is_one_off;
+			capacity.nrunning_one_offs += is_one_off;
 		}
 	}
 	list_free_deep(demands);

@@ -9,6 +9,7 @@
 
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
+#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
@@ -82,6 +83,8 @@ background_worker_connect(Oid role, const BackgroundWorkerSetting *settings, int
 								 BOOTSTRAP_SUPERUSERID, GUC_ACTION_SET, true, 0, false);
 	BackgroundWorkerInitializeConnectionByOid(db_oid, role, BYPASS_LOGIN_CHECK_COMPAT);
 	SetConfigOption("lock_timeout", NULL, PGC_SUSET, PGC_S_SESSION);
+	/* The notices that we save for a job must not be converted. */
+	SetConfigOption("client_encoding", GetDatabaseEncodingName(), PGC_USERSET, PGC_S_OVERRIDE);
 	override_settings(settings, n);
 }
 

@@ -22,11 +22,13 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_db_role_setting.h"
 #include "miscadmin.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
+#include "utils/syscache.h"
 
 #include "base/compat.h"
 #include "base/role_session.h"
@@ -271,6 +273,28 @@ role_session_check_access(Oid role)
 						errmsg("role \"%s\" does not have permission to connect to this database",
 							   GetUserNameFromId(role, false)),
 						errhint("Grant the role the CONNECT privilege on the database.")));
+}
+
+/* Raise 42501 if a command's process cannot connect to this database as the role. */
+void
+role_session_check_login(Oid role)
+{
+	HeapTuple tuple = SearchSysCache1(AUTHOID, ObjectIdGetDatum(role));
+	bool can_login;
+
+	if (!HeapTupleIsValid(tuple))
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("the command's role no longer exists")));
+	can_login = ((Form_pg_authid) GETSTRUCT(tuple))->rolcanlogin;
+	ReleaseSysCache(tuple);
+	if (!can_login && !BYPASS_LOGIN_CHECK_COMPAT)
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("role \"%s\" needs LOGIN to run commands", GetUserNameFromId(role, false)),
+				 errdetail("Before PostgreSQL 17, a command's process cannot connect without it."),
+				 errhint("Use another role. If you grant LOGIN instead, reject the role in "
+						 "pg_hba.conf, because its members can set its password.")));
+	role_session_check_access(role);
 }
 
 /*

@@ -11,7 +11,6 @@
 #include "postgres.h"
 
 #include "catalog/namespace.h"
-#include "catalog/pg_authid.h"
 #include "miscadmin.h"
 #include "parser/parser.h"
 #include "tcop/utility.h"
@@ -107,28 +106,6 @@ check_statements(char *sql)
 	}
 }
 
-/* Raise 42501 if a background worker cannot connect to this database as the role. */
-void
-command_check_role(Oid role)
-{
-	HeapTuple tuple = SearchSysCache1(AUTHOID, ObjectIdGetDatum(role));
-	bool can_login;
-
-	if (!HeapTupleIsValid(tuple))
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("the command's role no longer exists")));
-	can_login = ((Form_pg_authid) GETSTRUCT(tuple))->rolcanlogin;
-	ReleaseSysCache(tuple);
-	if (!can_login && !BYPASS_LOGIN_CHECK_COMPAT)
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("role \"%s\" needs LOGIN to run commands", GetUserNameFromId(role, false)),
-				 errdetail("Before PostgreSQL 17, a background worker cannot connect without it."),
-				 errhint("Use another role. If you grant LOGIN instead, reject the role in "
-						 "pg_hba.conf, because its members can set its password.")));
-	role_session_check_access(role);
-}
-
 /*
  * Return the schemas that search_path means now. If we stored "$user", or a schema that doesn't
  * exist, another role could create that schema later and have the command run its code.
@@ -166,7 +143,7 @@ command_from_arg(FunctionCallInfo fcinfo, int argno)
 						errhint("Ask the database owner to run: GRANT EXECUTE ON FUNCTION "
 								"jobq.create_queue TO %s;",
 								quote_identifier(GetUserNameFromId(GetUserId(), false)))));
-	command_check_role(GetUserId());
+	role_session_check_login(GetUserId());
 	arg_not_null(fcinfo, argno, "command");
 	sql = text_to_cstring(arg_text(fcinfo, argno, "command", JOBQ_MAX_COMMAND_BYTES));
 	check_statements(sql);

@@ -8,7 +8,6 @@
 #include "store/store_command.h"
 
 extern int command_count_leading_sets(const List *statements);
-extern void command_check_role(Oid role);
 extern JobCommand command_from_arg(FunctionCallInfo fcinfo, int argno);
 
 #endif

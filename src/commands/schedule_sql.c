@@ -14,6 +14,7 @@
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
+#include "utils/inval.h"
 #include "utils/timestamp.h"
 
 #include "admin/jobs.h"
@@ -41,6 +42,13 @@
 static const int schedule_args[NUM_SCHEDULE_ARGS] = {0, 1,  -1, 3,  4,  5,  -1, 6,  7,
 													 8, -1, 9,  10, 11, 12, 13, 14, -1};
 
+/* Does the handler, which may be NULL, run its command as the current user? */
+static bool
+is_confirmed_for_me(const HandlerInfo *handler)
+{
+	return handler && handler->confirmed && role_ref_oid(handler->role) == GetUserId();
+}
+
 /* Does the queue, which may be NULL, already run exactly this command as the current user? */
 static bool
 has_command(QueueInfo *queue, const JobCommand *command)
@@ -48,7 +56,7 @@ has_command(QueueInfo *queue, const JobCommand *command)
 	const HandlerInfo *handler =
 		command_queue_is_mine(queue, COMMANDS_SCHEDULED) ? handler_find(queue, NULL) : NULL;
 
-	return handler && handler->confirmed && handler->command &&
+	return is_confirmed_for_me(handler) && handler->command &&
 		   strcmp(handler->command, command->sql) == 0 &&
 		   strcmp(handler->search_path, command->search_path) == 0;
 }
@@ -103,7 +111,7 @@ save_command(DbSlot *db, QueueInfo *queue, const JobCommand *command)
 			   " VALUES ($1, '*', '', 1, $2, $3, $4, $5, $6)"
 			   " ON CONFLICT (queue_id, name) DO UPDATE SET role = $2, search_path = $3,"
 			   " command = $4, defined_by = $5, confirmed = true,"
-			   " first_job = CASE WHEN h.confirmed THEN h.first_job ELSE $6 END",
+			   " first_job = CASE WHEN h.confirmed AND h.role = $2 THEN h.first_job ELSE $6 END",
 		.expected = SPI_OK_INSERT,
 		.nargs = 6,
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, INT8OID}};
@@ -114,9 +122,29 @@ save_command(DbSlot *db, QueueInfo *queue, const JobCommand *command)
 					  CStringGetTextDatum(command->defined_by),
 					  Int64GetDatum(id_allocate(db))};
 
-	if (handler_any_matches(queue, handler_is_unconfirmed))
+	if (handler_count(queue) > 0 && !is_confirmed_for_me(handler_find(queue, NULL)))
 		jobs_cancel_waiting(queue);
 	(void) spi_run_standalone(&upsert, values, NULL);
+}
+
+/*
+ * Make the queue run the command, after its schedule has been written. Raises 42501 if the queue
+ * now belongs to another role, because our payload would steer that role's command.
+ *
+ * REASSIGN OWNED doesn't lock the queue's name, so any write may have waited for it. The last check
+ * must therefore follow the last write.
+ */
+static void
+ensure_command(DbSlot *db, text *name, const JobCommand *command)
+{
+	AcceptInvalidationMessages();
+	if (has_command(queue_find(name), command))
+		return;
+	xact_call_begin(db);
+	save_command(db, lock_queue(name), command);
+	AcceptInvalidationMessages();
+	(void) lock_queue(name);
+	xact_call_end(false);
 }
 
 /*
@@ -132,7 +160,6 @@ jobq_schedule_sql(PG_FUNCTION_ARGS)
 	LOCAL_FCINFO(call, NUM_SCHEDULE_ARGS);
 	DbSlot *db = check_call_allowed("schedule_sql", CALL_WRITES);
 	JobCommand command = command_from_arg(fcinfo, ARG_COMMAND);
-	QueueInfo *changed_queue = NULL;
 	TimestampTz next;
 	text *name;
 
@@ -154,15 +181,11 @@ jobq_schedule_sql(PG_FUNCTION_ARGS)
 	if (!has_command(queue_find(name), &command))
 	{
 		xact_call_begin(db);
-		changed_queue = lock_queue(name);
+		(void) lock_queue(name);
 		xact_call_end(false);
 	}
-	if (schedule_define(db, call, true, &next) && changed_queue)
-	{
-		xact_call_begin(db);
-		save_command(db, changed_queue, &command);
-		xact_call_end(false);
-	}
+	if (schedule_define(db, call, true, &next))
+		ensure_command(db, name, &command);
 	if (TIMESTAMP_IS_NOEND(next))
 		PG_RETURN_NULL();
 	PG_RETURN_TIMESTAMPTZ(next);

@@ -37,7 +37,8 @@ explain_command_capacity(ReasonList *list, const QueueInfo *queue)
 	else if (capacity.nrunning >= capacity.limit)
 		reason_add(list, "max_commands", "The server has reached its limit of %d SQL commands. %s",
 				   capacity.limit, advice);
-	else if (queue->commands == COMMANDS_ONE_OFF && capacity.none_offs >= capacity.one_off_limit)
+	else if (queue->commands == COMMANDS_ONE_OFF &&
+			 capacity.nrunning_one_offs >= capacity.one_off_limit)
 		reason_add(list, "max_commands",
 				   "Commands from enqueue_sql() are using their half of the server's limit of %d."
 				   " %s",
@@ -50,7 +51,7 @@ explain_command_capacity(ReasonList *list, const QueueInfo *queue)
 
 /*
  * Report the queues in the queue_ids array whose commands raised a WARNING without failing. For a
- * schedule, only its latest finished run counts. One-off commands count for as long as they are kept.
+ * schedule, only its latest finished run counts. One-off commands count while they are kept.
  *
  * The caller must have called spi_begin(). Messages are allocated in "context".
  */

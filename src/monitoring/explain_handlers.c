@@ -14,9 +14,9 @@
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 
+#include "base/role_session.h"
 #include "base/subtransaction.h"
 #include "cache/spi.h"
-#include "commands/command_text.h"
 #include "monitoring/explain_handlers.h"
 
 static bool
@@ -29,7 +29,7 @@ check_handler(void *handler)
 static bool
 check_command(void *handler)
 {
-	command_check_role(role_ref_oid(((HandlerInfo *) handler)->role));
+	role_session_check_login(role_ref_oid(((HandlerInfo *) handler)->role));
 	return true;
 }
 

@@ -54,7 +54,7 @@ command_slot_capacity(void)
 	for (int i = jobq_max_executors; i < NUM_EXECUTOR_SLOTS; i++)
 	{
 		capacity.nrunning += jobq_executors[i].commands != COMMANDS_NONE;
-		capacity.none_offs += jobq_executors[i].commands == COMMANDS_ONE_OFF;
+		capacity.nrunning_one_offs += jobq_executors[i].commands == COMMANDS_ONE_OFF;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
 	return capacity;

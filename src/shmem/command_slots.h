@@ -10,7 +10,7 @@ typedef struct CommandCapacity
 	int limit; /* jobq.max_commands, or less if worker slots are short */
 	int one_off_limit;
 	int nrunning;
-	int none_offs;
+	int nrunning_one_offs;
 } CommandCapacity;
 
 extern CommandCapacity command_slot_capacity(void);

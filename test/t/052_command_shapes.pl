@@ -78,23 +78,34 @@ check_shapes(
 		'partition', q{SELECT next_partition('readings', current_date + 1)},
 		'completed', q{SELECT to_regclass('tomorrow') IS NOT NULL}
 	],
-	[ 'mover', 'SELECT * FROM move(20)', 'completed|SELECT 20', 'SELECT count(*) = 20 FROM archive' ],
+	[
+		'mover',
+		'SELECT * FROM move(20)',
+		'completed|SELECT 20',
+		'SELECT count(*) = 20 FROM archive'
+	],
 	[
 		'http', qq{\n  -- call the API\n  SELECT http_post(url := 'https://example.com',
 			headers := '{"a": "b"}'::jsonb, body := jsonb_build_object('at', now())) AS request_id;\n},
 		'completed', noted('https://example.com')
 	],
 	[
-		'retention', 'DELETE FROM sessions WHERE id > 900',
-		'completed|DELETE 100', 'SELECT count(*) = 900 FROM sessions'
+		'retention',
+		'DELETE FROM sessions WHERE id > 900',
+		'completed|DELETE 100',
+		'SELECT count(*) = 900 FROM sessions'
 	],
 	[
-		'expiry', q{UPDATE sessions SET kind = 'old' WHERE id <= 7},
-		'completed|UPDATE 7', 'SELECT count(kind) = 7 FROM sessions'
+		'expiry',
+		q{UPDATE sessions SET kind = 'old' WHERE id <= 7},
+		'completed|UPDATE 7',
+		'SELECT count(kind) = 7 FROM sessions'
 	],
 	[
-		'refresh', 'REFRESH MATERIALIZED VIEW CONCURRENTLY totals',
-		'completed|REFRESH MATERIALIZED VIEW', 'SELECT n = 1 FROM totals'
+		'refresh',
+		'REFRESH MATERIALIZED VIEW CONCURRENTLY totals',
+		'completed|REFRESH MATERIALIZED VIEW',
+		'SELECT n = 1 FROM totals'
 	],
 	[
 		'loop', q{DO $$DECLARE t text; BEGIN
@@ -102,12 +113,16 @@ check_shapes(
 		'completed|DO', q{SELECT reltuples = 20 FROM pg_class WHERE relname = 'archive'}
 	],
 	[
-		'snapshot', "INSERT INTO sizes SELECT relname, pg_total_relation_size(oid) $events",
-		'completed|INSERT 1', 'SELECT bytes > 0 FROM sizes'
+		'snapshot',
+		"INSERT INTO sizes SELECT relname, pg_total_relation_size(oid) $events",
+		'completed|INSERT 1',
+		'SELECT bytes > 0 FROM sizes'
 	],
 	[
-		'timeout', q{SET statement_timeout = '100ms'; SELECT note('slow'), pg_sleep(600)},
-		"dead|command failed (SQLSTATE 57014)", noted('slow', 0)
+		'timeout',
+		q{SET statement_timeout = '100ms'; SELECT note('slow'), pg_sleep(600)},
+		"dead|command failed (SQLSTATE 57014)",
+		noted('slow', 0)
 	],
 	[ 'procedure', 'CALL plain()', 'completed|CALL', noted('plain') ],
 	[ 'action', q{CALL action(1, '{"k": "configured"}')}, 'completed', noted('configured') ],
@@ -144,7 +159,8 @@ subtest pg_partman => sub {
 		qq{CREATE TABLE log (at timestamptz NOT NULL) PARTITION BY RANGE (at);
 		SELECT partman.create_parent('public.log', 'at', p_type => '$type', p_interval => '1 day');
 		INSERT INTO log VALUES (now())});
-	for ([ 'maintenance', 'SELECT partman.run_maintenance(p_analyze := false)' ],
+	for (
+		[ 'maintenance', 'SELECT partman.run_maintenance(p_analyze := false)' ],
 		[ 'maintenance_proc', 'CALL partman.run_maintenance_proc()' ])
 	{
 		my $partitions = q{FROM pg_inherits WHERE inhparent = 'log'::regclass};

@@ -31,7 +31,8 @@ sub schedule
 
 sub await_gate
 {
-	return poll_until('the command is waiting',
+	return poll_until(
+		'the command is waiting',
 		q{SELECT count(*) > 0 FROM pg_stat_activity WHERE backend_type = 'jobq command' AND wait_event = 'advisory'}
 	);
 }
@@ -49,8 +50,10 @@ subtest transactions => sub {
 		like(outcome_of($me, "INSERT INTO t VALUES ('undone'); $failure"), qr/^dead/, $failure);
 	}
 	is(count('undone'), 0, 'a failed command has written nothing');
-	like(outcome_of($me, 'SELECT pg_sleep(600)', q{timeout => '100 ms'}),
-		qr/^dead.*timed out/, 'the timeout applies');
+	like(
+		outcome_of($me, 'SELECT pg_sleep(600)', q{timeout => '100 ms'}),
+		qr/^dead.*timed out/,
+		'the timeout applies');
 	for my $days (7, 365)
 	{
 		sql("ALTER ROLE me SET app.days = $days");
@@ -70,7 +73,8 @@ subtest attempts => sub {
 	{
 		my ($error, $first, $options, $starts) = @$_;
 		my $before = sql(q{SELECT nextval('s')});
-		my $id = start_command($me, "DO \$\$BEGIN PERFORM nextval('s'); $first RAISE $error; END\$\$",
+		my $id =
+		  start_command($me, "DO \$\$BEGIN PERFORM nextval('s'); $first RAISE $error; END\$\$",
 			$options);
 		poll_until('the job dies', sub { hurry($id) });
 		is(sql(q{SELECT last_value FROM s}) - $before,
@@ -80,8 +84,9 @@ subtest attempts => sub {
 
 subtest chains => sub {
 	my $first = start_command($me, q{INSERT INTO t VALUES ('first')}, q{delay => '100 ms'});
-	is(outcome_of($me, q{SELECT FROM t WHERE tag = 'first'}, "after => '{$first}'"),
-		'completed|SELECT 1', 'a command waits for its dependency');
+	is( outcome_of($me, q{SELECT FROM t WHERE tag = 'first'}, "after => '{$first}'"),
+		'completed|SELECT 1',
+		'a command waits for its dependency');
 	$first = start_command($me, 'SELECT 1 / 0', q{delay => '100 ms'});
 	like(outcome_of($me, 'SELECT', "after => '{$first}'"),
 		qr/^cancelled/, 'and is cancelled if that dies');
@@ -103,10 +108,20 @@ subtest evidence => sub {
 	$id = start_command($me, "DO \$\$BEGIN RAISE NOTICE 'half way'; END\$\$; $wait");
 	await_gate();
 	like(sql("SELECT progress FROM jobq.job($id)"), qr/half way/, 'a notice is live progress');
-	is(sql(q{SELECT usename, application_name FROM pg_stat_activity WHERE wait_event = 'advisory'}),
-		"me|jobq job $id", 'pg_stat_activity names the role and job');
+	is( sql(q{SELECT usename, application_name FROM pg_stat_activity WHERE wait_event = 'advisory'}
+		),
+		"me|jobq job $id",
+		'pg_stat_activity names the role and job');
 	$gate->query('SELECT pg_advisory_unlock(1)');
 	finished($id);
+
+	sql(q{ALTER ROLE me SET client_min_messages = error; ALTER ROLE me SET client_encoding = LATIN1}
+	);
+	$id = start_command($me, q{DO $$BEGIN RAISE WARNING U&'caf\00e9 \65e5'; END$$});
+	finished($id);
+	is(sql("SELECT warning = U&'caf\\00e9 \\65e5' FROM jobq.commands WHERE job_id = $id"),
+		't', "the role's client settings don't affect a warning");
+	$me->query("SELECT jobq.delete_jobs('{$id}')");
 
 	schedule('tidy', 'VACUUM theirs');
 	finished(run_schedule('tidy'));
@@ -135,7 +150,8 @@ subtest 'a long run' => sub {
 	$me->query(q{SELECT jobq.unschedule('slow')});
 	like(finished($waiting), qr/^cancelled/, 'unschedule cancels that one');
 	$gate->query('SELECT pg_advisory_unlock(1)');
-	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE queue = 'sql.slow'}, 'the queue goes away');
+	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE queue = 'sql.slow'},
+		'the queue goes away');
 	is(count('slow'), 1, 'after the running command has finished');
 };
 
@@ -162,7 +178,8 @@ subtest lifetime => sub {
 	becomes(
 		sub {
 			advance_clock('10 days');
-			return sql('SELECT count(*) FROM jobq_internal.job_command WHERE job_id = ' . $runs[2]) == 0;
+			return sql('SELECT count(*) FROM jobq_internal.job_command WHERE job_id = ' . $runs[2])
+			  == 0;
 		},
 		"a command's text goes away with its job");
 };

@@ -33,7 +33,8 @@ subtest 'a command has only its own role' => sub {
 	  'SELECT FROM jobq_internal.handler', 'SELECT FROM jobq_internal.job_command';
 
 	$alice->query(
-		q{CREATE FUNCTION as_alice(text) RETURNS bigint SECURITY DEFINER RETURN jobq.enqueue_sql($1)});
+		q{CREATE FUNCTION as_alice(text) RETURNS bigint SECURITY DEFINER RETURN jobq.enqueue_sql($1)}
+	);
 	my $id = $super->query(
 		'SELECT as_alice(' . quoted("RESET ROLE; RESET SESSION AUTHORIZATION; $whoami") . ')');
 	is(identity_of($id), 'alice alice', "SECURITY DEFINER doesn't reach its caller");
@@ -43,14 +44,17 @@ subtest 'a command has only its own role' => sub {
 };
 
 subtest "others can't supply its text or payload" => sub {
-	$alice->query(q{SELECT jobq.schedule_sql('mine', '@yearly', 'INSERT INTO ran (p) VALUES ($1)', '1')});
-	my $waiting = start_command($alice, 'INSERT INTO ran (p) VALUES ($1)', q{'1', delay => '1 day'});
+	$alice->query(
+		q{SELECT jobq.schedule_sql('mine', '@yearly', 'INSERT INTO ran (p) VALUES ($1)', '1')});
+	my $waiting =
+	  start_command($alice, 'INSERT INTO ran (p) VALUES ($1)', q{'1', delay => '1 day'});
 	my $done = start_command($alice, 'SELECT');
 	finished($done);
 	$mallory->query(q{SELECT jobq.create_queue('other')});
 	for my $queue ('sql.mine', 'sql@alice')
 	{
-		$alice->query("SELECT jobq.grant_queue('$queue', 'mallory', '{enqueue,consume,manage,read}')");
+		$alice->query(
+			"SELECT jobq.grant_queue('$queue', 'mallory', '{enqueue,consume,manage,read}')");
 		for my $call (
 			"enqueue('$queue', '666')",
 			"enqueue_many('$queue', '[666]')",
@@ -63,7 +67,8 @@ subtest "others can't supply its text or payload" => sub {
 		{
 			like($_->state("SELECT jobq.$call"), qr/^(42501|42809)$/, $call) for $mallory, $owner;
 		}
-		is($super->state("SELECT jobq.dequeue('$queue')"), '42809', 'not even a superuser dequeues');
+		is($super->state("SELECT jobq.dequeue('$queue')"), '42809',
+			'not even a superuser dequeues');
 	}
 	for my $call (
 		"alter_job($waiting, payload => '666')",
@@ -75,7 +80,8 @@ subtest "others can't supply its text or payload" => sub {
 	}
 	is($super->state(q{SELECT jobq.schedule_sql('mine', '@yearly', 'SELECT')}),
 		'42501', "a superuser's command doesn't go into another role's queue");
-	$mallory->query(qq{SELECT jobq.create_queue('sql.squatted'), jobq.create_queue('sql\@$super_name')});
+	$mallory->query(
+		qq{SELECT jobq.create_queue('sql.squatted'), jobq.create_queue('sql\@$super_name')});
 	is($super->state(q{SELECT jobq.schedule_sql('squatted', '@yearly', 'SELECT')}),
 		'42501', "nor into a squatter's");
 	is(sql('SELECT queue LIKE $$%#2$$ FROM jobq.job(' . start_command($super, 'SELECT') . ')'),
@@ -85,7 +91,8 @@ subtest "others can't supply its text or payload" => sub {
 	finished($mallory->query(q{SELECT jobq.run_schedule('mine')}));
 	$mallory->query("SELECT jobq.run_now('{$waiting}')");
 	finished($waiting);
-	is(sql('SELECT * FROM ran'), "alice|1\nalice|1", 'a manager can only start what the role defined');
+	is(sql('SELECT * FROM ran'),
+		"alice|1\nalice|1", 'a manager can only start what the role defined');
 	$mallory->query(q{SELECT jobq.pause_schedule('mine'), jobq.resume_schedule('mine')});
 };
 
@@ -102,7 +109,8 @@ subtest 'text, notices and errors are job contents' => sub {
 			IF current_setting('app.fail', true) IS NOT NULL THEN RAISE 'MARK'; END IF; END$$$c$)});
 	finished($alice->query(q{SELECT jobq.run_schedule('secret')}));
 	my $monitor = JobqSession->new($node, user => 'monitor');
-	my $everything = join ';', map { "SELECT * FROM jobq.$_" }
+	my $everything = join ';',
+	  map { "SELECT * FROM jobq.$_" }
 	  qw{schedules schedule_runs commands handlers jobs dead_letters status problems()};
 	for my $outcome ('a warning', 'an error')
 	{
@@ -117,8 +125,10 @@ subtest 'text, notices and errors are job contents' => sub {
 
 subtest 'a role that can no longer connect' => sub {
 	my $bob = command_user('bob');
-	for my $change ([ 'ALTER ROLE bob NOLOGIN', 'ALTER ROLE bob LOGIN', qr/needs LOGIN/ ],
-		[ 'REVOKE CONNECT ON DATABASE postgres FROM PUBLIC', 'GRANT CONNECT ON DATABASE postgres TO PUBLIC', qr/CONNECT|connect/ ])
+	my $connect = 'CONNECT ON DATABASE postgres';
+	for my $change (
+		[ 'ALTER ROLE bob NOLOGIN', 'ALTER ROLE bob LOGIN', qr/needs LOGIN/ ],
+		[ "REVOKE $connect FROM PUBLIC", "GRANT $connect TO PUBLIC", qr/connect/ ])
 	{
 		my ($break, $repair, $reason) = @$change;
 		my $id = start_command($bob, 'SELECT', q{delay => '1 day'});
@@ -136,7 +146,8 @@ subtest 'a role that can no longer connect' => sub {
 	$bob->close;
 	sql('ALTER ROLE bob RENAME TO robert');
 	is(identity_of(start_command(command_user('bob'), $whoami)), 'bob bob', 'a name can be reused');
-	sql(q{REVOKE ALL ON SCHEMA jobq, public FROM robert; REVOKE ALL ON FUNCTION jobq.create_queue FROM robert});
+	sql(q{REVOKE ALL ON SCHEMA jobq, public FROM robert; REVOKE ALL ON FUNCTION jobq.create_queue FROM robert}
+	);
 	is($super->state('DROP ROLE robert'), '2BP01', 'an unfinished command blocks DROP ROLE');
 	sql("SELECT jobq.cancel($id)");
 	is($super->state('DROP ROLE robert'), '00000', 'finished ones do not');
@@ -147,11 +158,13 @@ subtest 'a role that can no longer connect' => sub {
 
 subtest 'REASSIGN OWNED stops commands' => sub {
 	my $carol = command_user('carol');
-	$carol->query(q{SELECT jobq.schedule_sql('carols', '@yearly', 'INSERT INTO ran (p) VALUES ($1)', '666')});
+	$carol->query(
+		q{SELECT jobq.schedule_sql('carols', '@yearly', 'INSERT INTO ran (p) VALUES ($1)', '666')});
 	my $one_off = start_command($carol, q{INSERT INTO ran (p) VALUES ('666')}, q{delay => '1 day'});
 	sql("REASSIGN OWNED BY carol TO $super_name; SELECT jobq.run_now('{$one_off}')");
 	my $run = sql(q{SELECT jobq.run_schedule('carols')});
-	like(problem_kinds($_), qr/unconfirmed_handler/, "$_ is unconfirmed") for 'sql.carols', 'sql@carol';
+	like(problem_kinds($_), qr/unconfirmed_handler/, "$_ is unconfirmed")
+	  for 'sql.carols', 'sql@carol';
 	unlike(sql('SELECT message FROM jobq.problems()'), qr/set_handler/, 'and the advice fits');
 	like(outcome_of($super, 'SELECT'), qr/^completed/, "the new owner's own commands run");
 	sql(q{SELECT jobq.schedule_sql('carols', '@yearly', 'INSERT INTO ran (p) VALUES ($1)', '2')});
@@ -160,9 +173,39 @@ subtest 'REASSIGN OWNED stops commands' => sub {
 	is(sql(q{SELECT count(*) FROM ran WHERE p = '666'}), 0, 'nothing of the old role has run');
 };
 
+subtest 'a definition that waits while the queue changes hands' => sub {
+	my $erin = command_user('erin');
+	my $waits = sub {
+		poll_until('it waits', 'SELECT cardinality(pg_blocking_pids(' . $_[0]->pid . ')) > 0');
+	};
+	# Each case is a takeover, and the old role's new command and payload.
+	for (
+		[
+			q{SELECT jobq.unschedule('raced'), jobq.schedule_sql('raced', '@yearly', 'SELECT')},
+			q{'SELECT', '666'}
+		],
+		map { [ "REASSIGN OWNED BY erin TO $super_name", $_ ] } q{'SELECT', '666'},
+		q{'SELECT 666'})
+	{
+		my ($takeover, $definition) = @$_;
+		$erin->query(
+			q{SELECT jobq.schedule_sql('raced', '@yearly', 'SELECT'),
+				jobq.grant_queue('sql.raced', 'erin', '{manage}')});
+		$super->query("BEGIN; $takeover");
+		$erin->send("SELECT jobq.schedule_sql('raced', '\@yearly', $definition)");
+		$waits->($erin);
+		$super->query('COMMIT');
+		eval { $erin->result };
+		is(sql(q{SELECT command, payload FROM jobq.schedules WHERE name = 'raced'}),
+			'SELECT|{}', "$takeover: $definition is refused");
+		sql(q{SELECT jobq.unschedule('raced')});
+	}
+};
+
 subtest 'a restore without the role' => sub {
 	my $dave = command_user('dave');
-	$dave->query(q{SELECT jobq.schedule_sql('daves', '@yearly', $$INSERT INTO ran (p) VALUES ('666')$$)});
+	$dave->query(
+		q{SELECT jobq.schedule_sql('daves', '@yearly', $$INSERT INTO ran (p) VALUES ('666')$$)});
 	my $one_off = start_command($dave, q{INSERT INTO ran (p) VALUES ('666')}, q{delay => '1 day'});
 	my $dump = $node->basedir . '/dump';
 	system_or_bail('pg_dump', '--no-owner', '--no-acl', '-f', $dump, $node->connstr('postgres'));
@@ -173,7 +216,8 @@ subtest 'a restore without the role' => sub {
 	$node->psql('postgres', q{SELECT jobq.run_schedule('daves')});
 	like(outcome_of(JobqSession->new($node, user => 'dave'), 'SELECT'),
 		qr/^completed/, 'a new superuser of that name can run commands');
-	like(problem_kinds($_), qr/unconfirmed_handler/, "but $_ stays unconfirmed") for 'sql.daves', 'sql@dave';
+	like(problem_kinds($_), qr/unconfirmed_handler/, "but $_ stays unconfirmed")
+	  for 'sql.daves', 'sql@dave';
 	is(sql(q{SELECT count(*) FROM ran WHERE p = '666'}), 0, 'and nothing of the old role has run');
 };
 

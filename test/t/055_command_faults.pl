@@ -39,7 +39,8 @@ my %faults = (
 	failover => \&fail_over,
 	cancel => sub { sql("SELECT jobq.cancel($_[0])") },
 	terminate => sub { sql("SELECT pg_terminate_backend($_[1])") },
-	stop_handlers => sub { sql(q{SELECT jobq.stop_handlers('0')}); sql('SELECT jobq.start_handlers()') });
+	stop_handlers =>
+	  sub { sql(q{SELECT jobq.stop_handlers('0')}); sql('SELECT jobq.start_handlers()') });
 
 # Starts a command that writes $tag, runs the fault once it has reached $point, and returns the
 # job's final state with the number of rows written.
@@ -109,7 +110,8 @@ subtest "a schedule's runs never overlap" => sub {
 		IF NOT pg_try_advisory_lock(2) THEN INSERT INTO t VALUES ('overlap'); RETURN; END IF;
 		LOOP BEGIN PERFORM pg_advisory_lock_shared(1); EXIT; EXCEPTION WHEN query_canceled THEN END;
 		END LOOP; END$$$c$)});
-	poll_until('it runs', q{SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'advisory'});
+	poll_until('it runs',
+		q{SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'advisory'});
 	sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'sql.stubborn'});
 	my @runs = map { sql(q{SELECT jobq.enqueue('sql.stubborn')}) } 1 .. 3;
 	poll_until('more runs are due',

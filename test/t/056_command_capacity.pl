@@ -8,7 +8,8 @@ use JobqCommands;
 use JobqSession;
 use Test::More;
 
-$node = jobq_node('main', test => 1, conf => "jobq.scheduler_idle_timeout = 1\nlog_statement = none\n");
+$node =
+  jobq_node('main', test => 1, conf => "jobq.scheduler_idle_timeout = 1\nlog_statement = none\n");
 my $me = command_user('me');
 my $wait = 'SELECT pg_advisory_lock_shared(1)';
 my $running = q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq command'};
@@ -21,12 +22,14 @@ subtest limits => sub {
 	my $gate = JobqSession->new($node);
 	$gate->query('SELECT pg_advisory_lock(1)');
 	my @jobs = map { start_command($me, $wait) } 1 .. 3;
-	becomes("SELECT ($running AND wait_event = 'advisory') = 2",
+	becomes(
+		"SELECT ($running AND wait_event = 'advisory') = 2",
 		'one-off commands take half of the limit');
 	like(explanation($jobs[2]), qr/half.*jobq\.max_commands/, 'the next says why it waits');
 	for my $n (1 .. 3)
 	{
-		push @jobs, $me->query(
+		push @jobs,
+		  $me->query(
 			"SELECT jobq.run_schedule('s$n') FROM jobq.schedule_sql('s$n', '\@yearly', '$wait')");
 		poll_until('it starts', "SELECT state = 'active' FROM jobq.job($jobs[-1])") if $n < 3;
 	}
@@ -34,7 +37,8 @@ subtest limits => sub {
 	is(problem_kinds('sql.s3'), 'max_commands', 'and problems() names the setting');
 
 	configure("jobq.max_commands = 100\n");
-	becomes("SELECT ($running) = 4 AND count(*) > 0 FROM jobq.explain_job($jobs[-1]) e
+	becomes(
+		"SELECT ($running) = 4 AND count(*) > 0 FROM jobq.explain_job($jobs[-1]) e
 		WHERE e::text LIKE '%max_worker_processes%'", 'worker slots cap the limit');
 	sql('CREATE DATABASE other');
 	sql(q{CREATE EXTENSION jobq; CREATE FUNCTION nop(jsonb) RETURNS int RETURN 1;
@@ -92,7 +96,8 @@ subtest 'many schedules' => sub {
 	my $declare = q{SELECT count(jobq.schedule_sql('many' || i, '@daily',
 		format('INSERT INTO t VALUES (%L)', 'many' || i))) FROM generate_series};
 	$me->query("$declare(1, 500) i");
-	advance_clock(sql(q{SELECT min(next_run_at) - jobq.clock() FROM jobq.schedules WHERE name LIKE 'many%'}));
+	advance_clock(
+		sql(q{SELECT min(next_run_at) - jobq.clock() FROM jobq.schedules WHERE name LIKE 'many%'}));
 	becomes(
 		q{SELECT count(DISTINCT tag) = 500 AND count(*) = 500 FROM t WHERE tag LIKE 'many%'},
 		'500 schedules that are due together all run',

@@ -91,6 +91,7 @@ my %values = (
 	new_name => 'n',
 	error => 'n',
 	cron => '@daily',
+	command => 'SELECT',
 	handler => 'jsonb_pretty',
 	role => 'reader',
 	privileges => '{read}',

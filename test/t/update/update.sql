@@ -15,7 +15,8 @@ SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detai
 	coalesce((SELECT o.state FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id),
 		(SELECT j.state FROM jobq.job(r.job_id) j)) AS job_state,
 	(SELECT o.error FROM jobq_internal.last_outcome o WHERE o.negated_id = -r.job_id) AS job_error,
-	s.queue, s.cron
+	s.queue, NULL::timestamptz AS started_at, NULL::interval AS duration, NULL::jsonb AS result,
+	NULL::text AS warning, NULL::text AS command, s.cron
 FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule
 WHERE jobq_internal.may_read(s.queue_id);
