@@ -62,38 +62,43 @@ has_command(QueueInfo *queue, const JobCommand *command)
 }
 
 /*
- * Lock the schedule's queue, creating it if necessary. Raises 42501 if it belongs to another role,
- * even for a superuser, because its owner could read the command and choose its payload. Raises
- * 42710 if it is an ordinary queue.
+ * Raise 42501 if the queue belongs to another role, even for a superuser, because its owner could
+ * read the command and choose its payload. Raises 42710 if it is an ordinary queue.
  */
-static QueueInfo *
-lock_queue(text *name)
+static void
+check_queue(QueueInfo *queue)
 {
-	QueueInfo *queue = queue_find(name);
-	bool is_running = false;
-
-	if (queue && queue->commands && handler_count(queue) == 0)
-		is_running = !command_queue_drop_if_unused(name);
-	queue_lock_name(name, ExclusiveLock);
-	queue = queue_find(name);
-	if (queue == NULL)
-		return command_queue_create(name, COMMANDS_SCHEDULED);
 	if (role_ref_oid(queue->owner) != GetUserId())
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 			 errmsg("queue \"%s\" belongs to another role", queue->name),
-			 is_running ? errhint("It will be dropped when its last run has finished.")
-			 : queue->commands
-				 ? errhint("Choose another name, or redefine the schedule after SET ROLE to its "
-						   "owner. To run it as your role, call jobq.unschedule() first.")
-				 : errhint("Choose another name for the schedule.")));
+			 !queue->commands ? errhint("Choose another name for the schedule.")
+			 : handler_count(queue) == 0
+				 ? errhint("It will be dropped when its last run has finished.")
+				 : errhint("Choose another name, or redefine the schedule after SET ROLE to its "
+						   "owner. To run it as your role, call jobq.unschedule() first.")));
 	if (queue->commands != COMMANDS_SCHEDULED)
 		ereport(ERROR,
 				(errcode(ERRCODE_DUPLICATE_OBJECT),
 				 errmsg("queue \"%s\" already exists, and does not run SQL commands", queue->name),
 				 errhint("Choose another name for the schedule.")));
-	return queue;
+}
+
+/* Lock and check the schedule's queue. Creates it if necessary, or replaces one that is unused. */
+static void
+lock_queue(text *name)
+{
+	QueueInfo *queue = queue_find(name);
+
+	if (queue && queue->commands && handler_count(queue) == 0)
+		(void) command_queue_drop_if_unused(name);
+	queue_lock_name(name, ExclusiveLock);
+	queue = queue_find(name);
+	if (queue)
+		check_queue(queue);
+	else
+		(void) command_queue_create(name, COMMANDS_SCHEDULED);
 }
 
 /*
@@ -141,9 +146,11 @@ ensure_command(DbSlot *db, text *name, const JobCommand *command)
 	if (has_command(queue_find(name), command))
 		return;
 	xact_call_begin(db);
-	save_command(db, lock_queue(name), command);
+	queue_lock_name(name, ExclusiveLock);
+	check_queue(queue_by_name(name));
+	save_command(db, queue_by_name(name), command);
 	AcceptInvalidationMessages();
-	(void) lock_queue(name);
+	check_queue(queue_by_name(name));
 	xact_call_end(false);
 }
 
@@ -151,7 +158,7 @@ ensure_command(DbSlot *db, text *name, const JobCommand *command)
  * schedule_sql(name, cron, command, ...): create or update a schedule that runs a command as the
  * current role. The result is as for schedule().
  *
- * Errors: those of schedule(), command_from_arg(), command_queue_create() and lock_queue().
+ * Errors: those of schedule(), command_from_arg(), command_queue_create() and check_queue().
  */
 PG_FUNCTION_INFO_V1(jobq_schedule_sql);
 Datum
@@ -181,7 +188,7 @@ jobq_schedule_sql(PG_FUNCTION_ARGS)
 	if (!has_command(queue_find(name), &command))
 	{
 		xact_call_begin(db);
-		(void) lock_queue(name);
+		lock_queue(name);
 		xact_call_end(false);
 	}
 	if (schedule_define(db, call, true, &next))

@@ -117,7 +117,7 @@ subtest evidence => sub {
 
 	sql(q{ALTER ROLE me SET client_min_messages = error; ALTER ROLE me SET client_encoding = LATIN1}
 	);
-	$id = start_command($me, q{DO $$BEGIN RAISE WARNING U&'caf\00e9 \65e5'; END$$});
+	$id = start_command($me, q{DO $$BEGIN RAISE WARNING '%', U&'caf\00e9 \65e5'; END$$});
 	finished($id);
 	is(sql("SELECT warning = U&'caf\\00e9 \\65e5' FROM jobq.commands WHERE job_id = $id"),
 		't', "the role's client settings don't affect a warning");
