@@ -15,6 +15,7 @@ seed and the round number.
 
 import argparse
 import collections
+import contextlib
 import os
 import pickle
 import random
@@ -30,7 +31,9 @@ from faults_clients import (
     CHAIN,
     INSIDE,
     LIMITED,
+    ONE_OFF,
     PLAIN,
+    SCHEDULED,
     TICKS,
     UNIQUE,
     FaultAdmin,
@@ -42,7 +45,7 @@ from faults_dba import OLD_SERVER, TOOLS, Wrong
 from faults_oracle import FaultOracle, FaultState
 from groups import QUEUES as GROUPS
 from groups import GroupRun
-from journal import Journals
+from journal import WALL, Journals
 from servers import POOLER, Servers
 from stress import TABLES, Gone, report
 
@@ -73,6 +76,24 @@ HANDLER = """CREATE TABLE stress.handled (job_id bigint NOT NULL);
 		END IF;
 	END$$"""
 
+# Commands also write and sometimes fail. A scheduled run can outlast its one-second interval, and
+# holds an advisory lock to detect overlaps. Starts go to the server log, which no fault rolls back.
+COMMAND = """CREATE TABLE stress.ran (job_id bigint NOT NULL, scheduled boolean NOT NULL);
+	CREATE FUNCTION stress.command(scheduled boolean = false) RETURNS void LANGUAGE plpgsql AS $$
+	DECLARE
+		job bigint := split_part(current_setting('application_name'), ' ', 3);
+		alone boolean := NOT scheduled OR pg_try_advisory_xact_lock(1);
+	BEGIN
+		RAISE LOG USING MESSAGE = concat_ws(' ', 'command started:',
+			job, extract(epoch FROM clock_timestamp()), alone);
+		INSERT INTO stress.ran VALUES (job, scheduled);
+		PERFORM pg_sleep(random() ^ 3 * CASE WHEN scheduled THEN 2.5 ELSE 0.2 END);
+		IF random() < 0.2 THEN
+			RAISE 'no luck' USING ERRCODE = CASE WHEN random() < 0.5 THEN '40001' ELSE 'P0001' END;
+		END IF;
+	END$$"""
+COMMAND_STARTED = re.compile(r"LOG:  command started: (\d+) ([\d.]+) ([tf])$", re.MULTILINE)
+
 
 class FaultRun(GroupRun):
     kinds = FaultProducer, FaultWorker, FaultAdmin
@@ -90,19 +111,24 @@ class FaultRun(GroupRun):
     def setup(self):
         self.connect()
         if not self.sql("SELECT 1 FROM pg_extension WHERE extname = 'jobq'"):
-            self.sql("CREATE EXTENSION jobq;" + TABLES + HANDLER)
+            self.sql("CREATE EXTENSION jobq;" + TABLES + HANDLER + ";" + COMMAND)
         for queue, settings in QUEUES.items():
             self.sql("SELECT jobq.create_queue(%%s, %s)" % settings, (queue,))
         for queue in (INSIDE, TICKS):
             self.sql("SELECT jobq.set_handler(%s, 'stress.handle', concurrency => 2)", (queue,))
         self.sql("SELECT jobq.schedule('ticks', 'every 1 second', %s, missed => 'all')", (TICKS,))
+        self.sql("SELECT jobq.schedule_sql('f_command', '1 second', 'SELECT stress.command(true)')")
+        # Create the queue for one-off commands.
+        self.sql("SELECT jobq.delete_jobs(ARRAY[jobq.enqueue_sql('SELECT')])")
 
     def clear(self):
         """Drops this round's queues and empties the test tables."""
-        for queue in QUEUES:
+        self.sql_with_retry("SELECT jobq.unschedule('f_command')")
+        for queue in (*QUEUES, ONE_OFF):
             self.sql_with_retry("SELECT jobq.drop_queue(%s, force => true)", (queue,))
         self.sql_with_retry(
-            "TRUNCATE stress.tx, stress.effect, stress.taken, stress.handled, stress.beat"
+            "TRUNCATE stress.tx, stress.effect, stress.taken, stress.handled, stress.ran,"
+            " stress.beat"
         )
         self.verify("after all queues were dropped")
 
@@ -132,6 +158,25 @@ class FaultRun(GroupRun):
                 self.verify("after the fault " + name)
                 break
         self.next_fault = time.monotonic() + self.rng.uniform(0.5, 2)
+
+    def harm_once(self):
+        """Also interrupts commands, and starts the command schedule while it may be running."""
+        super().harm_once()
+        x = self.rng.random()
+        if x < 0.1 and (pids := self.backends("backend_type = 'jobq command'")):
+            function = self.rng.choice(("pg_cancel_backend", "pg_terminate_backend"))
+            self.sql("SELECT %s(%%s)" % function, (self.rng.choice(pids),))
+            self.harm["commands interrupted"] += 1
+        elif x > 0.85:
+            self.harm["commands interrupted"] += len(
+                self.sql(
+                    """SELECT jobq.cancel(job_id) FROM jobq.jobs
+					WHERE queue = %s AND state = 'active' AND %s""",
+                    (SCHEDULED, x > 0.95),
+                )
+            )
+            with contextlib.suppress(psycopg2.errors.ObjectInUse):  # a run is unfinished
+                self.sql("SELECT jobq.run_schedule('f_command')")
 
     def keep_going(self):
         """Keeps the clients running. Call this repeatedly during a long-running fault."""
@@ -348,6 +393,8 @@ class FaultRun(GroupRun):
             '^P0001 |not currently accepting connections|database "postgres" does not exist', text
         ):
             return True
+        if re.match("40001 jobq command .*ERROR:  no luck$", text):
+            return True
         # DROP DATABASE terminates connected processes with 57P01, but a process that is still
         # starting up gets 3D000.
         gone = re.search(r"^3D000 .* database (\d+) does not exist", text)
@@ -365,27 +412,31 @@ class FaultRun(GroupRun):
 
     def calm(self):
         self.sql_with_retry("SELECT jobq.unschedule('ticks')")
+        self.sql_with_retry("SELECT jobq.pause_schedule('f_command')")  # keep its job history
         super().calm()
 
     def state(self):
         s = FaultState()
         s.__dict__.update(super().state().__dict__)
-        ticks = {
-            r[0]
-            for r in self.sql(
-                """SELECT id FROM jobq_internal.history WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = %s)
-			UNION ALL SELECT id FROM jobq_internal.dead_letter WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = %s)""",
-                (TICKS, TICKS),
-            )
+        s.completed_runs = {
+            row["id"] for row in s.history if row["queue"] == SCHEDULED and row["state"] == "c"
         }
-        s.history = [row for row in s.history if row["id"] not in ticks]
-        s.dead = [row for row in s.dead if row["id"] not in ticks]
-        s.keep = set(QUEUES)
+        s.history = [row for row in s.history if row["queue"] not in (TICKS, SCHEDULED)]
+        s.dead = [row for row in s.dead if row["queue"] not in (TICKS, SCHEDULED)]
+        s.keep = {*QUEUES, ONE_OFF}
         more = (PLAIN, LIMITED, UNIQUE, CHAIN, INSIDE)
         s.max_attempts.update(dict.fromkeys(more, 5))
         s.backoff.update(dict.fromkeys(more, 0.1))
         s.lease.update(dict.fromkeys(more, 2.0))
-        s.inside = {INSIDE}
+        s.max_attempts[ONE_OFF] = 1
+        s.inside, s.commands = {INSIDE}, {ONE_OFF}
+        for job, scheduled in self.sql("SELECT job_id, scheduled FROM stress.ran"):
+            (s.run_writes if scheduled else s.command_writes)[job] += 1
+        with open(self.args.log, errors="replace") as f:
+            s.command_starts = [
+                (int(job), float(at) - WALL, alone == "t")
+                for job, at, alone in COMMAND_STARTED.findall(f.read())
+            ]
         s.concurrency = {LIMITED: 3}
         s.handled = collections.Counter(
             dict(self.sql("SELECT job_id, count(*) FROM stress.handled GROUP BY 1"))
@@ -439,9 +490,11 @@ HARM = (
     "backends terminated",
     "statements cancelled",
     "jobq processes terminated",
+    "commands interrupted",
     "old snapshots held",
     "vacuum, vacuum full, reindex",
 )
+COMMAND_COUNTS = "commands started", "one-off commands completed", "scheduled commands completed"
 
 
 class Soak:
@@ -523,6 +576,10 @@ class Soak:
                 if not self.faults[FAULTS[name][0]]:
                     print("not tested, for it never happened: " + FAULTS[name][0])
                     self.failed += 1
+        for what in COMMAND_COUNTS:
+            if not self.counts[what]:
+                print("not tested, for it never happened: " + what)
+                self.failed += 1
         print("%d passed, %d failed" % (self.passed, self.failed))
         return self.failed == 0
 
@@ -542,6 +599,7 @@ class Soak:
             ("times that a worker got a job", self.counts["delivered"]),
             ("calls", sum(self.calls.values())),
         ]
+        rows += [(k, self.counts[k]) for k in COMMAND_COUNTS]
         rows += [(k, self.faults[k]) for k in HARM + tuple(what for what, _ in FAULTS.values())]
         rows += [("violations", sum(self.violations.values()))]
         print("| what | number |\n|---|---|")

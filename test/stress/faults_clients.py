@@ -1,10 +1,11 @@
 """Clients for the fault soak. They extend groups_clients.py with ungrouped jobs, limits, unique
-keys, dependencies and in-database handlers. One worker in four uses the pooler.
+keys, dependencies, in-database handlers and SQL commands. One worker in four uses the pooler.
 """
 
 import json
 import os
 
+from client import sec
 from groups_clients import (
     BY_WEIGHT,
     GROUP_QUEUES,
@@ -27,6 +28,16 @@ PLAIN, LIMITED, UNIQUE, CHAIN, INSIDE, TICKS = (
 WORKED = GROUP_QUEUES + (PLAIN, LIMITED, UNIQUE, CHAIN)  # queues served by external workers
 KEYS = 12  # number of distinct unique keys
 
+# The queues that enqueue_sql() and schedule_sql() create.
+ONE_OFF, SCHEDULED = "sql@postgres", "sql.f_command"
+# Each of these has a different way to reach the transaction that completes its job.
+COMMANDS = (
+    "SELECT stress.command()",
+    "DO 'BEGIN PERFORM stress.command(); END'",
+    "SET work_mem = '1MB'; SELECT stress.command(); SELECT pg_sleep(0.1), $1",
+    "BEGIN; SELECT stress.command(); COMMIT",
+)
+
 
 class FaultProducer(GroupProducer):
     def run(self):
@@ -35,7 +46,7 @@ class FaultProducer(GroupProducer):
 
     def some(self, queue=None):
         r, x = self.rng, self.rng.random()
-        if queue is not None or x > 0.5:
+        if queue is not None or x > 0.55:
             return super().some(queue)
         delay = r.choice((0.1, 0.5, 2.0)) if r.random() < 0.1 else None
         if x < 0.15:
@@ -61,10 +72,20 @@ class FaultProducer(GroupProducer):
                 else None
             )
             self.recent.append(self.enqueue_bound(CHAIN, self.u(), after=after)[0])
-        else:
+        elif x < 0.5:
             self.enqueue(INSIDE, self.u(), self.key(INSIDE) if r.random() < 0.3 else None, delay)
+        else:
+            self.enqueue_sql(r.choice(COMMANDS), self.u(), delay, r.choice((None, None, 1, 3)))
         del self.recent[:-20]
         return 1
+
+    def enqueue_sql(self, command, u, delay, max_attempts):
+        return self.call(
+            "enqueue",
+            dict(q=ONE_OFF, u=u, p=None, d=delay, ma=max_attempts, nm=None, to=None),
+            "SELECT jobq.enqueue_sql(%s, %s, delay => %s, max_attempts => %s)",
+            (command, json.dumps({"u": u}), sec(delay), max_attempts),
+        )
 
     def enqueue_bound(self, queue, u, unique=None, after=None):
         """Enqueues a job with a unique key or dependencies, and returns [job ID, status].
@@ -104,5 +125,6 @@ class FaultDrainer(GroupDrainer):
 
 class FaultAdmin(GroupAdmin):
     def meet(self, which, params):
-        # Skip jobs created by the schedule or pg_cron, because their enqueues aren't journaled.
-        return super().meet("q.name NOT IN ('%s', 'cron') AND %s" % (TICKS, which), params)
+        # Skip jobs created by the schedules or pg_cron, because their enqueues aren't journaled.
+        skipped = "q.name NOT IN ('%s', '%s', 'cron')" % (TICKS, SCHEDULED)
+        return super().meet(skipped + " AND " + which, params)

@@ -6,6 +6,9 @@ dependency  a job starts only after all its dependencies have finished
 limit       the queue's concurrency limit is never exceeded
 inside      an in-database handler's writes commit once if its job completes, and otherwise never
 schedule    each scheduled time produces exactly one job
+command     a command's writes commit once if its job completes, and otherwise never
+overlap     a scheduled command never starts while another of its runs is in progress
+once        a command with max_attempts => 1 never starts twice
 """
 
 import bisect
@@ -29,6 +32,11 @@ class FaultState(GroupState):
         self.handled = Counter()  # job id -> rows that its handler wrote
         self.concurrency = {}  # queue -> concurrency limit
         self.ticks = []  # (scheduled second, number of jobs), in time order
+        self.commands = set()  # queues of one-off commands
+        self.command_writes = Counter()  # job id -> rows that its one-off command wrote
+        self.run_writes = Counter()  # job id -> rows that this run of the command schedule wrote
+        self.completed_runs = set()  # job ids of the command schedule's completed runs
+        self.command_starts = []  # (job id, time, whether no other run was in progress)
 
 
 class FaultOracle(GroupOracle):
@@ -53,6 +61,7 @@ class FaultOracle(GroupOracle):
         self.check_dependencies()
         self.check_limits()
         self.check_ticks()
+        self.check_commands()
         return self.violations
 
     def is_expected(self, c):
@@ -215,13 +224,14 @@ class FaultOracle(GroupOracle):
         low, high = super().check_handover(job, prev, d)
         return (0 if self.adopted(prev, d.call.t1) else low), high
 
-    # -- in-database handlers --------------------------------------------------
+    # -- in-database handlers and commands -------------------------------------
 
     def check_end(self, job):
-        if job.queue not in self.state.inside:
+        is_command = job.queue in self.state.commands
+        if job.queue not in self.state.inside and not is_command:
             return super().check_end(job)
         rows = len(job.history) + len(job.dead) + job.live
-        written = self.state.handled[job.id]
+        written = (self.state.command_writes if is_command else self.state.handled)[job.id]
         if rows > 1:
             self.bad(
                 "twice",
@@ -234,14 +244,43 @@ class FaultOracle(GroupOracle):
         elif not rows and not any(not c.answered or c.result for c in job.deletes):
             self.bad("lost", "enqueued by %r, but missing from the database" % job.enqueue, job)
         completed = any(h["state"] == "c" for h in job.history)
-        self.counts["handled"] += completed
+        self.counts["one-off commands completed" if is_command else "handled"] += completed
         if written != completed and (rows or written > 1):
             self.bad(
-                "inside",
-                "the handler committed %d rows, but the job is %s"
+                "command" if is_command else "inside",
+                "committed %d rows, but the job is %s"
                 % (written, "completed" if completed else "not completed"),
                 job,
             )
+
+    def check_commands(self):
+        """Checks the commands' starts, and the writes that check_end() has no job for."""
+        s = self.state
+        self.counts["commands started"] = len(s.command_starts)
+        self.counts["scheduled commands completed"] = len(s.completed_runs)
+        for run in s.completed_runs | set(s.run_writes):
+            written, expected = s.run_writes[run], int(run in s.completed_runs)
+            if written != expected:
+                self.bad(
+                    "command",
+                    "scheduled job %d committed %d rows, expected %d" % (run, written, expected),
+                )
+        for job_id in s.command_writes:
+            job = self.by_id.get(job_id)
+            if job is None or job.enqueue is None or job.enqueue.fate == "r":
+                self.bad("command", "job %d committed a row, but was never enqueued" % job_id, job)
+        starts, forks = Counter(), self.j.events_of("fork")
+        for job_id, at, alone in s.command_starts:
+            if not alone:
+                self.bad("overlap", "job %d started during another run of its schedule" % job_id)
+            # A lagging standby knows nothing of a start after it was cut off.
+            starts[job_id] += not any(f["lo"] - TOLERANCE < at < f["down"] for f in forks)
+        for job_id, n in starts.items():
+            job = self.by_id.get(job_id)
+            # run_now() redrives a job that has died in the meantime.
+            if job and job.enqueue and job.enqueue.args["ma"] == 1:
+                if n > 1 + sum(c.function == "run_now" for c in job.moves):
+                    self.bad("once", "started %d times, but max_attempts is 1" % n, job)
 
     def check_ticks(self):
         for (before, _), (second, jobs) in zip([(None, 0)] + self.state.ticks, self.state.ticks):

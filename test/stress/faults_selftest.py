@@ -24,11 +24,12 @@ class FaultFake(GroupFake):
         groups = self.state
         self.state = s = FaultState()
         s.__dict__.update({k: v for k, v in groups.__dict__.items() if k in FaultState().__dict__})
-        queues = ("plain", "limited", "inside")
+        queues = ("plain", "limited", "inside", "sql")
         s.keep |= set(queues)
         s.max_attempts.update(dict.fromkeys(queues, 3))
         s.lease.update(dict.fromkeys(queues, 2.0))
         s.inside, s.concurrency = {"inside"}, {"limited": 2}
+        s.commands = {"sql"}
         s.ticks = [(10, 1), (11, 1), (12, 1)]
         self.group = defaultdict(type(None))
 
@@ -121,8 +122,8 @@ class FaultFake(GroupFake):
             self.now += 2.1
         return self.take(job, attempt=3)
 
-    def handled(self, state="c", rows=1):
-        job = self.add("inside")
+    def handled(self, state="c", rows=1, queue="inside", **opt):
+        job = self.add(queue, **opt)
         if state == "c":
             self.kept(job, 1, worker="executor")
         else:
@@ -131,14 +132,26 @@ class FaultFake(GroupFake):
                     id=job,
                     attempt=3,
                     max_attempts=3,
-                    queue="inside",
+                    queue=queue,
                     u=self.u[job],
                     reason="max_attempts",
                     failures="no",
                     died=self.now,
                 )
             )
-        self.state.handled[job] = rows
+        (self.state.handled if queue == "inside" else self.state.command_writes)[job] = rows
+        return job
+
+    def start_command(self, job, alone=True):
+        self.state.command_starts.append((job, self.tick(), alone))
+
+    def scheduled(self, completed=True, rows=1, alone=True):
+        """Records a run of the command schedule."""
+        self.ids += 1
+        self.start_command(self.ids, alone)
+        self.state.run_writes[self.ids] = rows
+        if completed:
+            self.state.completed_runs.add(self.ids)
 
     def check(self):
         for j in self.journals.values():
@@ -315,6 +328,17 @@ def good(f):
     # In-database handlers leave writes only for completed jobs.
     f.handled()
     f.handled("dead", 0)
+    # So do commands, however often they start.
+    f.handled("dead", 0, "sql")
+    a = f.handled(queue="sql")
+    f.start_command(a)
+    f.start_command(a)
+    f.scheduled()
+    f.scheduled(completed=False, rows=0)
+    # A command with a single attempt starts again if a failover has lost its claim.
+    a = f.handled(queue="sql", ma=1)
+    f.fail_over(lambda: f.start_command(a))
+    f.start_command(a)
     # An enqueue may fail while the disk is full.
     f.event("disk")
     f.call(
@@ -504,6 +528,60 @@ def handler_ran_twice(f):
 @case("lost")
 def job_of_a_handler_is_lost(f):
     f.add("inside")
+
+
+@case("command")
+def write_of_a_command_is_lost(f):
+    f.handled(rows=0, queue="sql")
+
+
+@case("command")
+def write_of_a_failed_command_stays(f):
+    f.handled("dead", 1, "sql")
+
+
+@case("command")
+def command_wrote_twice(f):
+    f.handled(rows=2, queue="sql")
+
+
+@case("command")
+def command_wrote_without_a_job(f):
+    f.state.command_writes[f.ids + 1] = 1
+
+
+@case("lost")
+def job_of_a_command_is_lost(f):
+    f.add("sql")
+
+
+@case("command")
+def write_of_a_scheduled_command_is_lost(f):
+    f.scheduled(rows=0)
+
+
+@case("command")
+def write_of_a_failed_scheduled_command_stays(f):
+    f.scheduled(completed=False)
+
+
+@case("command")
+def scheduled_command_wrote_twice(f):
+    f.scheduled(rows=2)
+
+
+@case("overlap")
+def run_that_failed_overlapped_another(f):
+    f.scheduled()
+    f.scheduled(completed=False, rows=0, alone=False)
+
+
+@case("once")
+def command_with_one_attempt_starts_again_after_a_crash(f):
+    a = f.handled(queue="sql", ma=1)
+    f.start_command(a)
+    f.restart()
+    f.start_command(a)
 
 
 @case("schedule")
