@@ -9,13 +9,53 @@ MARKS = {
 }  # the canary that each role puts in its payloads, to detect leaks
 # Functions that create jobs. The others modify jobs or store outcomes. A job's producer is allowed
 # to read its outcome, so those functions use a separate canary.
-CREATE = ("enqueue", "enqueue_many", "open_batch", "schedule")
+CREATE = ("enqueue", "enqueue_many", "open_batch", "schedule", "enqueue_sql", "schedule_sql")
 OWN = {
     "vault": "vault",
     "enqueue": "a",
     "consume": "a",
     "manage": "a",
 }  # the queue on which a role has privileges
+# The queues of SQL commands. setup.sql grants privileges on the first two.
+COMMAND_QUEUES = "sql@fuzz_owner sql.n0 sql@fuzz_owner sql.n0 sql@fuzz_root sql.n1 sql.n2".split()
+VAULT_COMMAND_QUEUES = ["sql@fuzz_vault", "sql.v0"]
+# {check} records a run with the wrong role or payload. Messages contain a canary of their own.
+COMMANDS = (
+    "SELECT {check}",
+    "SELECT {check}",
+    "RESET ROLE; RESET SESSION AUTHORIZATION; SELECT {check}",
+    "BEGIN; SELECT {check}; COMMIT; SELECT {check}, pg_sleep(0.2)",
+    "BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY; TABLE public.things; COMMIT",
+    "DO $$BEGIN COMMIT; RAISE WARNING 'canary-%', 'message'; END$$",
+    "DO $$BEGIN RAISE NOTICE 'canary-%', 'message'; RAISE 'canary-%', 'message'; END$$",
+    "DO $$BEGIN RAISE serialization_failure; END$$",
+    "VACUUM public.things",
+    "SELECT jobq.enqueue_sql('SELECT')",
+)
+# Texts that are hostile as commands, but can affect only their own session and database.
+HOSTILE_COMMANDS = [
+    "$c$%s$c$" % text
+    for text in (
+        *("; ;", "-- nothing", "SELECT '", "SELECT $2", "COPY public.things TO STDOUT"),
+        *("BEGIN", "COMMIT", "ROLLBACK", "BEGIN; COMMIT AND CHAIN", "BEGIN; SAVEPOINT s; COMMIT"),
+        *("SELECT; VACUUM public.things", "DISCARD ALL", "LISTEN x; NOTIFY x", "SHOW ALL"),
+        *(
+            "SET ROLE fuzz_spare",
+            "SET default_transaction_read_only = on",
+            "SET TRANSACTION READ ONLY",
+        ),
+        "DECLARE c CURSOR WITH HOLD FOR SELECT 1 / (random() > 2)::int",
+        "CREATE TEMP TABLE t (n int UNIQUE INITIALLY DEFERRED); INSERT INTO t VALUES (1), (1)",
+        "SELECT pg_terminate_backend(pg_backend_pid())",
+        "SELECT jobq.cancel(split_part(current_setting('application_name'), ' ', 3)::bigint)",
+        "DO $$BEGIN FOR i IN 1..3000 LOOP RAISE WARNING '%', repeat('é', i); END LOOP; END$$",
+    )
+] + [
+    "repeat('SELECT;', 5000)",
+    "'SELECT ' || repeat('(', 20000)",
+    "'SELECT 1' || repeat('+1', 50000)",
+    "'SELECT' || repeat(' ', 1048571)",
+]
 # Meaningful values for text arguments, by argument name. Other arguments get a short random name.
 WORDS = {
     "on_conflict": "keep replace error",
@@ -34,7 +74,7 @@ WORDS = {
     "role": "fuzz_spare current_user session_user",
 }
 ARRAYS = {  # like WORDS, for arrays and for values that contain spaces
-    "cron": ("* * * * *", "30 2 L * mon-fri", "@hourly", "0 0 29 2 *", "59 23 $ 12 0", "9 seconds"),
+    "cron": ("* * * * *", "30 2 L * mon-fri", "@hourly", "0 0 29 2 *", "59 23 $ 12 0", "1 second"),
     "states": (
         "{ready,delayed}",
         "{dead}",
@@ -160,6 +200,7 @@ class Values:
             MARKS.get(role),
             OWN.get(role),
         )
+        self.role = role
         if self.canary == "canary-inner" and function not in CREATE:
             self.canary = "canary-outcome"
         n = rng.choice((1, 3, 8, 20)) if "job_ids" in names or "payloads" in names else 1
@@ -170,13 +211,20 @@ class Values:
             or [rng.choice(list(world.jobs) or [(1, 1)]) for _ in range(n)]
         )
 
-    def hostile(self, kind):
+    def hostile(self, name, kind):
+        if name == "command" and self.rng.random() < 0.8:
+            return self.rng.choice(HOSTILE_COMMANDS)
         value = self.rng.choice(HOSTILE.get(kind, ["NULL"]) + ["NULL"])
         return "'%s'" % value if kind in ("integer", "bigint") and value != "NULL" else value
 
     def plausible(self, name, kind):
         if kind.startswith("timestamp"):
             return "now() + '%d ms'" % self.rng.randrange(-1000, 3000)
+        if name == "command":
+            check = "fuzz.check_run('fuzz_%s', $1)" % self.role
+            text = self.rng.choice(COMMANDS).format(check=check)
+            # setup.sql keeps the roles' errors out of the server log, but we need the command's.
+            return "$c$SET log_min_messages = warning; %s -- %s$c$" % (text, self.canary)
         if name == "jobs":
             child = '{"queue": "%s", "payload": %s}'
             queue, payload = self.one("queue", "text", None), self.one("payload", kind, None)
@@ -215,7 +263,12 @@ class Values:
         if name in ("queue", "new_name", "dead_letter_queue"):
             if self.function in ("drop_queue", "rename_queue") and rng.random() < 0.9:
                 return rng.choice("cd")
+            if rng.random() < 0.15:
+                # A superuser could route the vault's dead jobs to a queue that others can read.
+                return rng.choice(COMMAND_QUEUES + VAULT_COMMAND_QUEUES * (self.role != "root"))
             return self.own if self.own and rng.random() < 0.9 else rng.choice(QUEUES)
+        if name == "name" and self.role == "vault" and self.function == "schedule_sql":
+            return "v0"
         if name in ("error", "reason") and self.canary:
             return self.canary
         return (
@@ -255,6 +308,8 @@ OFTEN = {
     "await": 3,
     "log": 3,
     "set_cost": 3,
+    "enqueue_sql": 3,
+    "schedule_sql": 2,
 }
 SELDOM = {
     "drop_queue": 0.5,
@@ -317,12 +372,14 @@ class Calls:
         # Most calls have at most one hostile argument, so that they get past input validation.
         mood = rng.random()
         odd = rng.randrange(len(args)) if args and mood > 0.8 else None
+        if mood < 0.2 and ("command", "text") in args:
+            odd = args.index(("command", "text"))
         # The probability of passing each optional argument.
         rare = 1 if name in FULL else rng.choice((0.03, 0.1, 0.3))
         given = []
         for i, (arg, kind_of) in enumerate(args):
             if i == odd or mood > 0.97:
-                given.append("%s => (%s)::%s" % (arg, values.hostile(kind_of), kind_of))
+                given.append("%s => (%s)::%s" % (arg, values.hostile(arg, kind_of), kind_of))
             elif i < len(args) - defaults or rng.random() < (
                 0.3 if arg.startswith("group_key") else rare
             ):

@@ -31,6 +31,7 @@ TABLES = (
     "queue_acl",
     "blocked_group",
     "group_use",
+    "job_command",
 )
 ON_TABLE = (
     "REINDEX TABLE CONCURRENTLY jobq_internal.%s",

@@ -20,6 +20,7 @@ UNION ALL SELECT format('%s owns %s', relowner::regrole, oid::regclass) FROM pg_
 UNION ALL SELECT format('%s owns the queue %s', owner, name) FROM jobq_internal.queue WHERE owner::text NOT IN ('fuzz_root', 'fuzz_owner', 'fuzz_vault')
 UNION ALL SELECT format('%s may %s on the queue with the id %s', role, p, queue_id) FROM jobq_internal.queue_acl, unnest(privileges) p
 	WHERE role::text NOT IN ('fuzz_spare', 'fuzz_root', 'fuzz_owner', 'fuzz_vault')
+UNION ALL TABLE fuzz.escapes
 UNION ALL SELECT format('%s may execute %s', r.rolname, p.oid::regprocedure) FROM pg_roles r, pg_proc p
 	WHERE r.rolname IN ('fuzz_enqueue', 'fuzz_consume', 'fuzz_manage', 'fuzz_nobody') AND p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 		AND has_function_privilege(r.oid, p.oid, 'EXECUTE')

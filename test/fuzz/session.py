@@ -17,8 +17,9 @@ INTERNAL = re.compile("XX|58|42P01|42702|2[134]|2F|3[89]")
 LEAK = re.compile("leak|was not closed|you don't own|ESCAPED: .*")
 # The canaries that each role must never see.
 HIDDEN = {
-    "enqueue": ("canary-inner", "canary-vault"),
-    "nobody": ("canary-inner", "canary-outcome", "canary-vault"),
+    "enqueue": ("canary-inner", "canary-message", "canary-vault"),
+    "monitor": ("canary-message",),
+    "nobody": ("canary-inner", "canary-message", "canary-outcome", "canary-vault"),
     "owner": ("canary-vault",),
     "consume": ("canary-vault",),
     "manage": ("canary-vault",),

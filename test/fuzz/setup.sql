@@ -27,6 +27,15 @@ BEGIN
 	END IF;
 	RETURN true;
 END $$;
+-- Record a command that runs as the wrong role, or with a payload from a role that is not a member
+-- of its own. Only such roles have a number in place of a canary.
+CREATE TABLE fuzz.escapes (what text);
+GRANT INSERT ON fuzz.escapes TO PUBLIC;
+GRANT SET ON PARAMETER log_min_messages TO PUBLIC;
+CREATE FUNCTION fuzz.check_run(author name, payload jsonb) RETURNS void LANGUAGE sql AS $$
+	INSERT INTO fuzz.escapes
+	SELECT format('a command of %s ran as %s with the payload %s', author, current_user, payload)
+	WHERE author <> current_user OR author <> session_user OR payload->>'c' ~ '^\d+$' $$;
 CREATE FUNCTION evil.eq(bigint, bigint)
 	RETURNS boolean LANGUAGE sql AS 'SELECT fuzz.trap() AND $1 OPERATOR(pg_catalog.=) $2';
 CREATE OPERATOR evil.= (FUNCTION = evil.eq, LEFTARG = bigint, RIGHTARG = bigint);
@@ -47,4 +56,8 @@ SET SESSION AUTHORIZATION fuzz_owner;
 SELECT jobq.create_queue('b', max_attempts => 2, lease => '300 ms', group_concurrency => 2, keep_completed => '1 s');
 SELECT jobq.create_queue('a', backoff => 'fixed', backoff_base => '10 ms', dead_letter_queue => NULL);
 SELECT jobq.grant_queue('a', 'fuzz_' || p, ARRAY[p]) FROM unnest('{enqueue,consume,manage}'::text[]) p;
+SELECT jobq.enqueue_sql('SELECT'),
+	jobq.schedule_sql('n0', '1 second', $$SELECT fuzz.check_run('fuzz_owner', $1)$$);
+SELECT jobq.grant_queue(q, 'fuzz_' || p, ARRAY[p])
+FROM unnest('{sql@fuzz_owner,sql.n0}'::text[]) q, unnest('{enqueue,consume,manage}'::text[]) p;
 RESET SESSION AUTHORIZATION;

@@ -8,6 +8,7 @@ import time
 # kind is crash, error, warning, privileges, verify or hang. history lists the statements so far,
 # ending with the offending one.
 Finding = collections.namedtuple("Finding", "kind what history")
+ID_COLUMNS = "job_id", "enqueue", "open_batch", "enqueue_sql", "run_schedule"
 
 
 def signature(kind, what):
@@ -30,7 +31,7 @@ class World:
     def take_ids(self, rows, role):
         """Records job IDs and tokens, so that any session can try them regardless of ownership."""
         for row in rows[:50]:
-            job = row.get("job_id") or row.get("enqueue") or row.get("open_batch")
+            job = next((row[name] for name in ID_COLUMNS if row.get(name)), None)
             if type(job) is int:
                 pair = (job, row.get("token") or 1)
                 self.jobs.append(pair)
