@@ -13,6 +13,7 @@ from hypothesis import strategies
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 import calls
+import commands
 import reach
 from server import Server
 from walk import END_OF_WALK, Walk
@@ -204,6 +205,14 @@ def main():
             else "ok - every argument is covered or exempt"
         )
         passed, failed = passed + (not unused), failed + bool(unused)
+    try:
+        with watching(server, []):
+            commands.run_walks(server, seed)
+        print("ok - SQL commands")
+        passed += 1
+    except Found as found:
+        print(*found.script, f"not ok - SQL commands: {found.kind}", sep="\n")
+        failed += 1
     print(f"{passed} passed, {failed} failed")
     return bool(failed)
 

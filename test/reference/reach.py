@@ -14,6 +14,8 @@ LEFT_OUT = {
         pause_queue(reason) log(seq) create_queue(on_conflict) *(notify) *(alert_dead*)""",
     "Runs in a background process, whose timing a walk cannot control.": """
         *_handler *_handlers *_outbox drain_worker undrain_worker""",
+    "commands.py walks through these. Their options are those of enqueue() and schedule().": """
+        enqueue_sql schedule_sql""",
     "Prevents its transaction from committing.": "test_settle",
     "Affects only when a schedule fires, which test/fuzz/cron covers.": """
         pause_schedule resume_schedule unschedule schedule(timezone) schedule(jitter)""",
