@@ -1,0 +1,47 @@
+"""SQL commands work in an updated database, and survive its dump and restore."""
+
+from cluster import CURRENT, Cluster, wait_for
+from test_finish import restore
+
+WRITE = "INSERT INTO written VALUES ($1 #>> '{}', current_user)"
+
+
+def test_commands_after_update_and_restore(old):
+    with Cluster(CURRENT, old.cluster) as cluster:
+        cluster.start()
+        cluster.update()
+        cluster.sql("""
+            CREATE TABLE written (payload text, role name);
+            ALTER ROLE app LOGIN;
+            GRANT INSERT ON written TO app;
+            GRANT EXECUTE ON FUNCTION jobq.create_queue TO app""")
+
+        def call(function, *parameters):
+            return cluster.column(f"SELECT jobq.{function}", *parameters, role="app")[0]
+
+        def enqueue(payload, delay=None, after=None):
+            function = "enqueue_sql(%s, %s, delay => %s, after => %s::bigint[])"
+            return call(function, WRITE, f'"{payload}"', delay, after)
+
+        def expect(*payloads):
+            rows = sorted((payload, "app") for payload in payloads)
+            wait_for(lambda: sorted(cluster.sql("TABLE written")), rows)
+            assert cluster.sql("SELECT * FROM jobq.verify()") == []
+
+        call("schedule_sql('write', '0 0 29 2 *', %s, %s)", WRITE, '"scheduled"')
+        call("run_schedule('write')")
+        enqueue("at once")
+        delayed = enqueue("delayed", delay="1 day")
+        enqueue("dependent", after=[delayed])
+        expect("scheduled", "at once")
+
+        query = "SELECT * FROM jobq.commands ORDER BY job_id"
+        commands = cluster.sql(query)
+        assert len(commands) == 4
+        restore(cluster, cluster.client("pg_dump", "--no-subscriptions"))
+        assert cluster.sql(query) == commands
+
+        call("run_schedule('write')")
+        call("run_now(%s::bigint[])", [delayed])
+        enqueue("restored")
+        expect("scheduled", "at once", "scheduled", "delayed", "dependent", "restored")
