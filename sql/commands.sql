@@ -27,10 +27,11 @@ SELECT jobq.schedule('nightly', '@yearly', 'mail');
 SELECT jobq.create_queue('sql.plain');
 SELECT jobq.schedule_sql('plain', '@yearly', 'SELECT');
 
--- Redeclaring replaces the command, unless on_conflict keeps it.
-SELECT jobq.schedule_sql('nightly', '@yearly', 'SELECT 2') IS NOT NULL;
+-- Redeclaring replaces the command, unless on_conflict keeps it. It keeps timezone and enabled.
+SELECT jobq.schedule_sql('nightly', '@yearly', 'SELECT 1', timezone => 'Asia/Tokyo', enabled => false);
+SELECT jobq.schedule_sql('nightly', '@yearly', 'SELECT 2');
 SELECT jobq.schedule_sql('nightly', '@yearly', 'SELECT 3', on_conflict => 'keep');
-SELECT name, queue, command, search_path FROM jobq.schedules ORDER BY name;
+SELECT name, queue, command, search_path, timezone, state FROM jobq.schedules ORDER BY name;
 
 -- Only the server runs a command queue's jobs.
 SELECT * FROM jobq.dequeue('sql.nightly');

@@ -310,7 +310,8 @@ check_restored_queues(void)
 
 /*
  * Raise 55000 if some jobs would never run, because the copy lacks the rows of a table that holds
- * their tickets. This must precede revoke_all_leases(), whose group tickets only appear at commit.
+ * their tickets. Group tickets only appear at commit, so this must precede revoke_all_leases(), and
+ * an earlier call in the transaction can make a job look stranded.
  */
 static void
 check_no_stranded_jobs(void)
@@ -324,6 +325,10 @@ check_no_stranded_jobs(void)
 	/* We read every row, and a fresh copy has no statistics to tell the planner how many. */
 	spi_set_option("enable_nestloop", "off");
 	spi_run(&query, NULL, NULL);
+	if (spi_int64(0, 1) > 0 && xact_uses_jobq)
+		ereport(ERROR, (errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
+						errmsg("cannot check this copy in a transaction that has changed its jobs"),
+						errhint("Call jobq.adopt() first, or in a transaction of its own.")));
 	if (spi_int64(0, 1) > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

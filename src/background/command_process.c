@@ -266,6 +266,9 @@ record_failure(const CommandJob *run, ErrorData *error, bool has_committed)
 						   DatumGetInt32(job->values[DELIVERY_ATTEMPT]) <= MAX_CONFLICT_RETRIES &&
 						   (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED ||
 							error->sqlerrcode == ERRCODE_T_R_SERIALIZATION_FAILURE);
+	if (error->sqlerrcode == ERRCODE_INVALID_TRANSACTION_TERMINATION && error->hint == NULL)
+		error->hint =
+			"To commit, a CALL or DO must be the command's only statement, apart from SET.";
 	remove_label(error, run->label);
 	executor_fail_or_release(job, handler_run_format_error(error, interrupt, job->time_limit));
 }

@@ -31,12 +31,14 @@
 
 #define QUEUE_PREFIX "sql."
 
-/* Arguments of schedule_sql(), and the two of schedule() that we supply. */
+/* Arguments of schedule_sql(), and those of schedule() that we supply. */
 #define ARG_NAME 0
 #define ARG_COMMAND 2
 #define ARG_MISSED 5
 #define SCHEDULE_ARG_QUEUE 2
+#define SCHEDULE_ARG_TIMEZONE 4
 #define SCHEDULE_ARG_OVERLAP 6
+#define SCHEDULE_ARG_ENABLED 8
 
 /* For each argument of schedule(), the position of the same argument in ours, or -1. */
 static const int schedule_args[NUM_SCHEDULE_ARGS] = {0, 1,  -1, 3,  4,  5,  -1, 6,  7,
@@ -133,6 +135,34 @@ save_command(DbSlot *db, QueueInfo *queue, const JobCommand *command)
 }
 
 /*
+ * Fill in timezone and enabled from the existing schedule if the call omits them. Someone who only
+ * edits the SQL must not move its runs, or start a schedule that was switched off.
+ */
+static void
+keep_timing(FunctionCallInfo call)
+{
+	static SpiStatement query = {
+		.sql = "SELECT timezone, declared_enabled::int::bigint FROM jobq_internal.schedule"
+			   " WHERE name = $1",
+		.expected = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {TEXTOID}};
+	SpiScope scope;
+	bool exists;
+
+	spi_begin(&scope);
+	exists = spi_run(&query, &call->args[ARG_NAME].value, NULL) > 0;
+	MemoryContextSwitchTo(scope.caller_context);
+	if (call->args[SCHEDULE_ARG_TIMEZONE].isnull)
+		call->args[SCHEDULE_ARG_TIMEZONE] =
+			(NullableDatum) {.value = CStringGetTextDatum(exists ? spi_text(0, 1) : "UTC")};
+	if (call->args[SCHEDULE_ARG_ENABLED].isnull)
+		call->args[SCHEDULE_ARG_ENABLED] =
+			(NullableDatum) {.value = BoolGetDatum(!exists || spi_int64(0, 2) != 0)};
+	spi_end(&scope);
+}
+
+/*
  * Make the queue run the command, after its schedule has been written. Raises 42501 if the queue
  * now belongs to another role, because our payload would steer that role's command.
  *
@@ -184,6 +214,7 @@ jobq_schedule_sql(PG_FUNCTION_ARGS)
 											 : fcinfo->args[schedule_args[i]];
 	call->args[SCHEDULE_ARG_QUEUE] = (NullableDatum) {.value = PointerGetDatum(name)};
 	call->args[SCHEDULE_ARG_OVERLAP] = (NullableDatum) {.value = CStringGetTextDatum("skip")};
+	keep_timing(call);
 
 	if (!has_command(queue_find(name), &command))
 	{

@@ -100,6 +100,16 @@ append_field(StringInfo line, const char *label, const char *value)
 	utf8_append_escaped(line, value + valid, length - valid);
 }
 
+/*
+ * Is this VACUUM or ANALYZE saying that it has skipped a system catalog? It always does so when a
+ * database's owner processes the whole database, so we log that but don't count it as a warning.
+ */
+static bool
+is_skipped_catalog(const char *function, const char *message)
+{
+	return strncmp(function, "vacuum_is_", strlen("vacuum_is_")) == 0 && strstr(message, "\"pg_");
+}
+
 /* Receive a protocol message. We keep each NoticeResponse, and ignore the rest. */
 static int
 receive_message(char type, const char *fields, size_t length)
@@ -122,6 +132,8 @@ receive_message(char type, const char *fields, size_t length)
 			append_field(&line, "\nDETAIL: ", field + 1);
 		else if (*field == PG_DIAG_MESSAGE_HINT)
 			append_field(&line, "\nHINT: ", field + 1);
+		else if (*field == PG_DIAG_SOURCE_FUNCTION && is_skipped_catalog(field + 1, line.data))
+			is_warning = false;
 	}
 	run_log_add_line(line.data);
 	if (is_warning && nwarnings == 0)

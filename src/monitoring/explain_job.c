@@ -183,7 +183,8 @@ describe_state(ExplainJobState *es, const ExplainGroupInfo *group)
 	switch (job->location)
 	{
 		case JOB_IN_READY:
-			add_reason(es, "state", "The job is ready and waiting for a worker.");
+			add_reason(es, "state", "The job is ready and waiting for a %s.",
+					   job->queue->commands ? "process" : "worker");
 			break;
 		case JOB_IN_BACKLOG:
 			if (!is_ready(es))

@@ -1,8 +1,8 @@
 -- SQL commands: jobs that the server runs itself, in a process that connects as the caller's role.
 
 CREATE FUNCTION jobq.schedule_sql(name text, cron text, command text, payload jsonb DEFAULT '{}',
-	timezone text DEFAULT 'UTC', missed text DEFAULT 'last', jitter interval DEFAULT NULL,
-	enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace', priority int DEFAULT NULL,
+	timezone text DEFAULT NULL, missed text DEFAULT 'last', jitter interval DEFAULT NULL,
+	enabled boolean DEFAULT NULL, on_conflict text DEFAULT 'replace', priority int DEFAULT NULL,
 	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
 	cost int DEFAULT NULL, headers jsonb DEFAULT NULL)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule_sql';
@@ -22,12 +22,13 @@ Arguments:
   shutdown, and up to three times after a deadlock or serialization failure. With an explicit 1, a
   run never starts twice.
 - timeout: Time limit for a run. Default: 29 days.
-- timezone, jitter, enabled, on_conflict, priority, expires_in, cost, headers: As for schedule().
+- timezone, enabled: As for schedule(), but if you omit one, an existing schedule keeps its value.
+- jitter, on_conflict, priority, expires_in, cost, headers: As for schedule().
 
 Runs never overlap: one that is due while the last is unfinished is skipped. A run''s result is its
-last command tag, such as `DELETE 12`, and its notices go to its log. The queue keeps completed and
-dead runs for 30 days, and always the latest dead one. Redeclaring the schedule keeps the queue''s
-settings.
+last statement''s kind and row count, such as `DELETE 12`, and its notices go to its log. The queue
+keeps completed and dead runs for 30 days, and always the latest dead one. Redeclaring the schedule
+keeps the queue''s settings.
 
 Errors:
 - 42601 for a syntax error.

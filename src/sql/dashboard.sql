@@ -89,7 +89,7 @@ no dependencies or batch of its own, as rerun() requires.';
 CREATE FUNCTION jobq._error_summary(error text)
 	RETURNS text LANGUAGE sql IMMUTABLE
 RETURN split_part(regexp_replace(ltrim(error, E' \r\n'),
-	E'^command failed( [(]SQLSTATE .{5}[)])\nERROR: ([^\n]*)', E'\\2\\1'), E'\n', 1);
+	E'^SQL command failed( [(]SQLSTATE .{5}[)])\nERROR: ([^\n]*)', E'\\2\\1'), E'\n', 1);
 COMMENT ON FUNCTION jobq._error_summary IS
 'Internal: returns the line of an error to show in a list. That is its first line, except that a SQL
 command''s message is on the second, where it stays out of error kinds and events.';

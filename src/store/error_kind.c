@@ -211,6 +211,10 @@ store_error_kind(const text *error)
 	char *kind = palloc(end - pos + 1);
 	char *dst = kind;
 
+	/* This line has only a SQLSTATE, which we would mask if it had a letter. */
+	if (end - pos == strlen(COMMAND_FAILED " (SQLSTATE 42P01)") &&
+		strncmp(pos, COMMAND_FAILED, strlen(COMMAND_FAILED)) == 0)
+		return cstring_to_text_with_len(pos, end - pos);
 	while (pos < end)
 	{
 		const char *word = pos;

@@ -5,7 +5,7 @@
 #include "executor/tuptable.h"
 
 /* How a SQL command's error begins. The server's message follows on the second line. */
-#define COMMAND_FAILED "command failed"
+#define COMMAND_FAILED "SQL command failed"
 
 extern char *store_error_first_line(const text *error);
 extern text *store_dead_letter_error(TupleTableSlot *row);

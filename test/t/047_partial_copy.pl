@@ -60,6 +60,12 @@ sub recover_ok
 }
 
 copy_to('whole');
+like(
+	(   sqlstate_of(
+			$node, q{BEGIN; SELECT jobq.unblock_group(queue, group_key) FROM jobq.blocked_groups;
+			SELECT jobq.adopt()}, 'whole'))[1],
+	qr/25001.*HINT:  Call jobq.adopt\(\) first/s,
+	'a group that is about to get its ticket is not mistaken for damage');
 is( (   sqlstate_of(
 			$node, q{BEGIN; SELECT jobq.enqueue('fifo', group_key => 'new'), jobq.adopt(); COMMIT},
 			'whole'))[1],

@@ -121,7 +121,7 @@ check_shapes(
 	[
 		'timeout',
 		q{SET statement_timeout = '100ms'; SELECT note('slow'), pg_sleep(600)},
-		"dead|command failed (SQLSTATE 57014)",
+		"dead|SQL command failed (SQLSTATE 57014)",
 		noted('slow', 0)
 	],
 	[ 'procedure', 'CALL plain()', 'completed|CALL', noted('plain') ],

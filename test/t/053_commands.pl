@@ -94,7 +94,10 @@ subtest chains => sub {
 
 subtest evidence => sub {
 	my $id = start_command($me, q{DO $$BEGIN RAISE NOTICE 'before'; RAISE 'boom'; END$$});
-	like(finished($id), qr/^dead\|command failed \(SQLSTATE P0001\).*boom/s, 'the error is kept');
+	like(
+		finished($id),
+		qr/^dead\|SQL command failed \(SQLSTATE P0001\).*boom/s,
+		'the error is kept');
 	like(sql('SELECT message FROM jobq.problems()'), qr/last_error/, 'problems() points to it');
 	like(job_log($id), qr/before/, 'and so are the notices');
 	like(slurp_file($node->logfile), qr/ERROR:  boom.*?jobq job $id\b/s, 'the server logs it');
@@ -122,6 +125,17 @@ subtest evidence => sub {
 	is(sql("SELECT warning = U&'caf\\00e9 \\65e5' FROM jobq.commands WHERE job_id = $id"),
 		't', "the role's client settings don't affect a warning");
 	$me->query("SELECT jobq.delete_jobs('{$id}')");
+
+	is(sql("SELECT jobq._error_kind('SQL command failed (SQLSTATE 42P01)')") =~ /42P01/,
+		1, 'kinds differ by SQLSTATE');
+	like(
+		outcome_of($me, 'SELECT; DO $$BEGIN COMMIT; END$$'),
+		qr/HINT: To commit/,
+		'a misplaced COMMIT has a hint');
+	$id = start_command($me, 'ANALYZE pg_database');
+	finished($id);
+	is(sql("SELECT warnings FROM jobq.commands WHERE job_id = $id"),
+		0, 'skipping a catalog is expected');
 
 	schedule('tidy', 'VACUUM theirs');
 	finished(run_schedule('tidy'));

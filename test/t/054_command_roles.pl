@@ -196,6 +196,7 @@ subtest 'a definition that waits while the queue changes hands' => sub {
 		$waits->($erin);
 		$super->query('COMMIT');
 		eval { $erin->result };
+		$erin->errors;
 		is(sql(q{SELECT command, payload FROM jobq.schedules WHERE name = 'raced'}),
 			'SELECT|{}', "$takeover: $definition is refused");
 		sql(q{SELECT jobq.unschedule('raced')});

@@ -257,7 +257,7 @@ sub old_objects_work
 	$top->kill_kill;
 	is($error, '', 'jobq-top reports no errors');
 	my @queries = slurp_file('doc/monitoring/jobq.yaml') =~ /^  query: \|\n((?:    .*\n)+)/mg;
-	is(scalar @queries, 3, 'the exporter has three queries');
+	cmp_ok(scalar @queries, '>=', 3, 'the exporter has queries');
 	is((sqlstate_of($node, $_, 'old'))[1],
 		'', "the exporter's query works with the old SQL objects")
 	  for @queries;

@@ -93,7 +93,7 @@ SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_
 	left(CASE WHEN NOT s.shown THEN NULL
 		WHEN p.kind = 'command_warning'
 			THEN (SELECT c.warning FROM jobq.commands c WHERE c.job_id = p.job_id)
-		WHEN starts_with(p.error, 'command failed') THEN coalesce(
+		WHEN starts_with(p.error, 'SQL command failed') THEN coalesce(
 			(SELECT jobq._error_summary(j.last_error) FROM jobq.job(p.job_id) j), p.error)
 		ELSE nullif(p.error, 'max_attempts') END, 600) AS error,
 	concat_ws(' ', p.description, p.harm) AS message, p.more_jobs, p.more_waiting, p.began_earlier,
@@ -451,7 +451,7 @@ LIMIT 2000
 SELECT e.position::text AS position, e.at, e.queue, e.event, e.job_id::text AS id,
 	e.name, e.attempt, e.max_attempts, extract(epoch FROM e.delay) AS delay, e.group_key, e.count,
 	CASE WHEN current_setting('jobq_web.payloads') <> 'shown' THEN NULL
-		WHEN starts_with(e.error, 'command failed') THEN coalesce((
+		WHEN starts_with(e.error, 'SQL command failed') THEN coalesce((
 			SELECT left(jobq._error_summary(j.last_error), 300) FROM jobq.job(e.job_id) j
 			WHERE j.attempt = e.attempt AND starts_with(j.last_error, e.error)), e.error)
 		ELSE e.error END AS error

@@ -251,7 +251,7 @@ function errorPanels(job, timeline) {
 				: `${numbers.length > 1 ? 'in attempts' : 'in attempt'} ` +
 					`${formatList(numbers, 4)}`;
 		// A command's message is on the second line, so highlight both.
-		const [first] = /^(?:command failed .*\n)?[^\n]*\n?/.exec(error);
+		const [first] = /^(?:SQL command failed .*\n)?[^\n]*\n?/.exec(error);
 		const lines = error.slice(first.length).split(/(?<=\n)/);
 		const cancelled = attempts.every((a) => a.state === 'cancelled');
 		return panel(
