@@ -816,6 +816,21 @@ subtest 'executors do not leak memory' => sub {
 	verify_ok($node);
 };
 
+subtest "a handler's log survives its failure" => sub {
+	sql(q{CREATE FUNCTION chatty(job jobq.delivery) RETURNS void LANGUAGE plpgsql AS $$BEGIN
+			PERFORM jobq.log(job.job_id, job.token, '["logged"]');
+			RAISE NOTICE 'noticed';
+			PERFORM 1 / (job.attempt - 1);
+		END$$;
+		SELECT jobq.create_queue('chatty', backoff_base => '1 ms');
+		SELECT jobq.set_handler('chatty', 'chatty')});
+	my $id = sql(q{SELECT jobq.enqueue('chatty')});
+	outcomes($id);
+	is( sql("SELECT string_agg(line #>> '{}', ' ' ORDER BY line_no) FROM jobq.job_log($id)"),
+		'logged noticed logged',
+		'each attempt has written its lines once, and the failed one its notice too');
+};
+
 $node->stop;
 server_alive_ok($node);
 

@@ -74,6 +74,8 @@ subtest 'one queue occupies all executors' => sub {
 		1, 'the longest-running handler is not preempted');
 	is(sql(q{SELECT count(*) FROM jobq_internal.failure}),
 		0, 'preemption does not count as a failure');
+	is( sql(q{SELECT count(*) FROM jobq.jobs, jobq.job_log(job_id) WHERE line::text ~ 'preempted'}),
+		1, "it appears in the job's log");
 	drop_queues();
 };
 
