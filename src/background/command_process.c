@@ -277,11 +277,10 @@ record_failure(const CommandJob *run, ErrorData *error, bool has_committed)
 static void
 run_job(CommandJob *run)
 {
-	ErrorContextCallback callback = {.callback = name_job_in_log};
+	ErrorContextCallback callback = {.callback = name_job_in_log, .arg = run->label};
 	ErrorData *volatile error = NULL;
 	bool has_committed;
 
-	callback.arg = run->label = psprintf("jobq job " INT64_FORMAT, run->job->job_id);
 	error_context_stack = &callback;
 	PG_TRY();
 	{
@@ -325,6 +324,7 @@ jobq_command_main(Datum arg)
 	slot_attached = executor_attach();
 	if (slot_attached && !handler_run_should_exit() && claim_command(&run))
 	{
+		run.label = psprintf("jobq job " INT64_FORMAT, run.job->job_id);
 		command_slot_mark_claimed(executor.slot);
 		executor_extend_lease(run.job);
 		if (run.job->skipped || run.job->needs_lease_recheck || handler_run_should_exit())

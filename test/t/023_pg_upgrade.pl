@@ -282,7 +282,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 			q{SELECT string_agg(concat_ws(' ', d.payload, steps, s.payload), ', ' ORDER BY d.job_id)
 				FROM jobq.dequeue('flow', 10) d, jobq.suspend(job_id, token, 'go') s}
 		),
-		'"waits" {"first": 1} 2, "has its signal" "early"',
+		'"waits" {"first": 1} 2, "has its signal" {} "early"',
 		"$name: steps and signals are preserved");
 
 	is($sql->($keys), $same, "$name: unique keys still deduplicate");

@@ -62,7 +62,7 @@ sub recover_ok
 copy_to('whole');
 like(
 	(   sqlstate_of(
-			$node, q{BEGIN; SELECT jobq.unblock_group(queue, group_key) FROM jobq.groups WHERE state = 'blocked';
+			$node, q{BEGIN; SELECT jobq.resume_group('fifo', 'paused');
 			SELECT jobq.adopt()}, 'whole'))[1],
 	qr/25001.*HINT:  Call jobq.adopt\(\) first/s,
 	'a group that is about to get its ticket is not mistaken for damage');
