@@ -277,11 +277,11 @@ record_failure(const CommandJob *run, ErrorData *error, bool has_committed)
 static void
 run_job(CommandJob *run)
 {
-	ErrorContextCallback callback = {.callback = name_job_in_log, .arg = run->label};
+	ErrorContextCallback context = {.callback = name_job_in_log, .arg = run->label};
 	ErrorData *volatile error = NULL;
 	bool has_committed;
 
-	error_context_stack = &callback;
+	error_context_stack = &context;
 	PG_TRY();
 	{
 		run_and_complete(run);
