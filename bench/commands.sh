@@ -3,14 +3,14 @@
 # in its default mode, which opens a connection for each run. Needs pg_cron 1.5 or later.
 #
 #	bash bench/commands.sh
-#	ROUNDS=3 DURATION=20 MINUTES=3 bash bench/commands.sh    the defaults
+#	ROUNDS=5 DURATION=20 MINUTES=3 bash bench/commands.sh    the defaults
 #
 # For CPU time, each takes turns running once a second for DURATION seconds. We count all server
 # processes, and subtract what the idle server uses. For the start delay, both schedulers run a
 # command once a minute, because pg_cron's shorter intervals have no due time to compare with.
 set -euo pipefail
 
-ROUNDS=${ROUNDS:-3} DURATION=${DURATION:-20} MINUTES=${MINUTES:-3}
+ROUNDS=${ROUNDS:-5} DURATION=${DURATION:-20} MINUTES=${MINUTES:-3}
 
 CDPATH='' cd "$(dirname "$0")/.."
 bash scripts/install-deps.sh pg-cron
