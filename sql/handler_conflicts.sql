@@ -39,7 +39,7 @@ SELECT jobq.schedule('purge', '@yearly', 'other') > now();
 SELECT jobq.schedule('purge', '@yearly', 'q', job_name => 'purge') > now();
 SELECT jobq.schedule('*', '@yearly', 'q') > now();
 
--- The same applies if the schedule comes first.
+-- If the schedule comes first, the handler gets a warning.
 SELECT jobq.schedule('rollup', '@yearly', 'q') > now();
 SELECT jobq.set_handler('q', 'rollup', name => 'rollup');
 SELECT jobq.set_handler('other', 'rollup', name => 'rollup');

@@ -5,7 +5,7 @@
  *
  * A schedule without job_name enqueues unnamed jobs, which go to the queue's default handler. If
  * the queue also has a handler with the schedule's name, the user almost certainly meant that one.
- * We reject whichever of the two is declared second.
+ * We reject such a schedule. If the schedule came first, it may be updated next, so we only warn.
  *
  *-------------------------------------------------------------------------
  */
@@ -67,10 +67,7 @@ schedule_name_check_handlers(int32 queue_id, const text *name, bool lock)
 						 quote_literal_cstr(text_to_cstring(name)))));
 }
 
-/*
- * Raise 22023 if a new handler would have the name of one of the queue's schedules that has no
- * job_name. An existing handler can always be redeclared, which it may need after a restore.
- */
+/* Warn if a new handler has the name of one of the queue's schedules that has no job_name. */
 void
 handler_name_check_schedules(int32 queue_id, const text *name)
 {
@@ -82,13 +79,11 @@ handler_name_check_schedules(int32 queue_id, const text *name)
 		.argtypes = {INT4OID, TEXTOID}};
 
 	if (find_conflict(&query, queue_id, name, true))
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("handler \"%s\" would not run the jobs of the schedule with the same name",
+		ereport(WARNING,
+				(errmsg("handler \"%s\" will not run the jobs of the schedule with the same name",
 						text_to_cstring(name)),
 				 errdetail("The schedule has no job_name, so its jobs go to the queue's default "
 						   "handler."),
-				 errhint("Call jobq.schedule() again with job_name => %s, in the same transaction "
-						 "and before this call. Otherwise, choose another name for the handler.",
+				 errhint("Call jobq.schedule() again with job_name => %s.",
 						 quote_literal_cstr(text_to_cstring(name)))));
 }

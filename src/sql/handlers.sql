@@ -22,7 +22,6 @@ Arguments:
 
 Errors:
 - 42710 if `name` is handled by another function.
-- 22023 if a new handler has the name of one of the queue''s schedules that has no job_name.
 - 42883 if no function with that name and suitable arguments exists.
 - 42725 if the name is ambiguous.
 - 42809 if it names a procedure, aggregate or window function.

@@ -1,4 +1,4 @@
-# Concurrent declarations cannot replace a handler, or pair it with a schedule that bypasses it.
+# Concurrent declarations cannot replace a handler, or silently add a schedule that bypasses it.
 
 setup { DO $$ BEGIN PERFORM jobq.create_queue('q'); END $$; }
 teardown { DO $$ BEGIN PERFORM jobq.drop_queue('q', force => true); END $$; }
