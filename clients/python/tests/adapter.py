@@ -296,7 +296,7 @@ def backoff(attempt: int, error: BaseException) -> str | jobq.Discard | None:
 BACKOFF = backoff if "JOBQ_BACKOFF" in os.environ else None
 
 
-@jobq.job(queue="unused", name="do", backoff=BACKOFF)
+@jobq.job(queue="*", name="do", backoff=BACKOFF)
 @maybe_plain
 async def do(actions: list[dict[str, Any]], job: jobq.Job) -> Any:
     return await play(actions, job)
@@ -322,7 +322,7 @@ def plain_transaction() -> Any:
         yield db
 
 
-@jobq.job(queue="unused", tx=plain_transaction if THREADS else transaction, backoff=BACKOFF)
+@jobq.job(queue="*", tx=plain_transaction if THREADS else transaction, backoff=BACKOFF)
 @maybe_plain
 async def tx(actions: list[dict[str, Any]], job: jobq.Job, db: Any) -> Any:
     return await play(actions, job, db)
@@ -332,7 +332,7 @@ def refuse() -> Any:
     raise LookupError("no such tenant")
 
 
-refused = jobq.job(queue="unused", name="refused", tx=refuse)(tx.function)
+refused = jobq.job(queue="*", name="refused", tx=refuse)(tx.function)
 
 
 def only_arrays(payload: Any) -> Any:
@@ -341,7 +341,7 @@ def only_arrays(payload: Any) -> Any:
     return payload
 
 
-@jobq.job(queue="unused", parse=only_arrays)
+@jobq.job(queue="*", parse=only_arrays)
 @maybe_plain
 async def strict(actions: Any, job: jobq.Job) -> Any:
     return await play(actions, job)
@@ -390,8 +390,8 @@ def unseal(job: jobq.Job) -> Any:
 
 SEALING: dict[str, Any] = {"around_enqueue": [seal], "around_job": [unseal]}
 # These must be module-level names, so that child processes can import them.
-sealed_do = jobq.job(queue="unused", name="do", **SEALING)(do.function)
-sealed_tx = jobq.job(queue="unused", tx=tx.tx, **SEALING)(tx.function)
+sealed_do = jobq.job(queue="*", name="do", **SEALING)(do.function)
+sealed_tx = jobq.job(queue="*", tx=tx.tx, **SEALING)(tx.function)
 
 
 def is_sealed(job: Any) -> bool:
@@ -409,7 +409,15 @@ def job_named(name: str | None, defaults: dict[str, Any] | None = None) -> Any:
         option: value.__getitem__ if isinstance(value, list) else value
         for option, value in native_options(defaults).items()
     }
-    return jobq.job(queue="unused", name=name, **options)(lambda payload: None)
+    return jobq.job(queue="*", name=name, **options)(lambda payload: None)
+
+
+def declared(name: str, own: str, limits: dict[str, Any] | None = None) -> Any:
+    if limits is None:
+        return jobq.job(queue=own, name=name)(lambda payload: own)
+    if "timeout" in limits:
+        limits["timeout"] *= MILLISECOND
+    return jobq.job(queue=own, name=name, **limits)(do.function)
 
 
 def new_worker(command: dict[str, Any]) -> jobq.Worker:
@@ -418,9 +426,8 @@ def new_worker(command: dict[str, Any]) -> jobq.Worker:
         options[option] /= 1000
     jobs = list(JOBS.values())
     if "also" in options:
-        jobs.append(jobq.job(queue="unused", name=options.pop("also"))(do.function))
-    for name, own in options.pop("declare", []):
-        jobs.append(jobq.job(queue=own, name=name)(lambda payload, *, own=own: own))
+        jobs.append(jobq.job(queue="*", name=options.pop("also"))(do.function))
+    jobs += [declared(*entry) for entry in options.pop("declare", [])]
     if "chunk" in options:
         size, wait = options.pop("chunk")
         jobs.append(jobq.job_many(queue="q", size=size, wait=wait / 1000, backoff=BACKOFF)(many))

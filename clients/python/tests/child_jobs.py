@@ -32,7 +32,7 @@ def inner(job):
     yield
 
 
-@jobq.job(queue="unused", around_job=[inner])
+@jobq.job(queue="*", around_job=[inner])
 def plain(payload, job):
     job.progress(payload)
     new = os.urandom(8).hex()
@@ -40,23 +40,23 @@ def plain(payload, job):
     return [job.suspend("paid"), stored != new, job.headers["h"], path.get()]
 
 
-@jobq.job(queue="unused")
+@jobq.job(queue="*")
 async def asynchronous(payload, job):
     if job.attempt == 1:
         raise jobq.RetryIn("0")
     return [await job.step("parent", os.getppid), path.get()]
 
 
-@jobq.job(queue="unused", tx=psycopg.connect)
+@jobq.job(queue="*", tx=psycopg.connect)
 def in_transaction(payload, job, tx):
     return tx.execute("SELECT 7").fetchone()[0]
 
 
-@jobq.job(queue="unused", tx=lambda: psycopg.connect(dbname="missing"))
+@jobq.job(queue="*", tx=lambda: psycopg.connect(dbname="missing"))
 def cannot_connect(payload): ...
 
 
-@jobq.job(queue="unused", tx=lambda: time.sleep(600))
+@jobq.job(queue="*", tx=lambda: time.sleep(600))
 def never_connects(payload): ...
 
 
@@ -68,12 +68,12 @@ def _use_thread():
     return [local.jobs, inherited]
 
 
-@jobq.job(queue="unused")
+@jobq.job(queue="*")
 def in_thread(payload):
     return _use_thread()
 
 
-@jobq.job(queue="unused")
+@jobq.job(queue="*")
 async def in_executor(payload):
     return await asyncio.to_thread(_use_thread)
 
@@ -82,7 +82,7 @@ async def _leave():
     sys.exit(2)
 
 
-@jobq.job(queue="unused")
+@jobq.job(queue="*")
 async def work(what, job):
     if what == "crash":
         if os.fork() == 0:  # the forked process keeps the worker's pipe open

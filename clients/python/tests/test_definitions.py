@@ -214,7 +214,9 @@ def test_client_calls_and_middleware_work_on_an_async_connection(queue):
             with pytest.raises(psycopg.DataError):
                 await send.enqueue(db, 7, max_attempts=-1)
 
-    send = jobq.job(queue=queue, unique_key=str, around_enqueue=[note])(lambda payload: None)
+    send = jobq.job(queue=queue, unique_key=str, on_conflict="keep", around_enqueue=[note])(
+        lambda payload: None
+    )
     asyncio.run(use())
     assert errors == ["22023"]
 
@@ -254,3 +256,45 @@ def test_annotations_can_use_forward_references():
         n: int
 
     assert one.perform(Later(1)) == many.perform(Later(1)) == "Later"
+
+
+def enqueue_as_child(method):
+    def enqueue(db, child, **options):
+        parent = jobq.job(queue="q")(lambda _, job: job.start("a", child, 1, **options) and None)
+        many = jobq.job(queue="q")(lambda _, job: job.run_many("a", child, [0, 1], **options))
+        (parent if method == "start" else many).perform(None)
+
+    return enqueue
+
+
+ENQUEUES = {
+    "enqueue": lambda db, job, **options: job.enqueue(db, 1, **options),
+    "enqueue_many": lambda db, job, **options: job.enqueue_many(db, [0, 1], **options),
+    "open_batch": lambda db, job, **options: job.open_batch(db, 1, **options),
+    "start": enqueue_as_child("start"),
+    "run_many": enqueue_as_child("run_many"),
+}
+
+
+@pytest.mark.parametrize("call", ENQUEUES)
+def test_derived_key_requires_a_conflict_choice(db, queue, call):
+    def define(key=lambda n: uuid.uuid4() if n else None, **options):
+        return jobq.job(queue=queue, name="reindex", unique_key=key, **options)(lambda n: None)
+
+    enqueue = ENQUEUES[call]
+    with pytest.raises(TypeError, match='job "reindex" derives its unique key'):
+        enqueue(db, define())
+    for choice in ({"on_conflict": "error"}, {"unique_for": "1 min"}):
+        enqueue(db, define(**choice))
+        enqueue(db, define(), **choice)
+    enqueue(db, define(key=lambda n: None))
+    own_key = {"unique_keys": ["a", "b"]} if call == "enqueue_many" else {"unique_key": "a"}
+    enqueue(db, define(), **own_key)
+
+
+@pytest.mark.parametrize("call", ENQUEUES)
+def test_definition_for_a_pattern_needs_a_queue_to_enqueue(db, queue, call):
+    send = jobq.job(queue="q*")(lambda n: None)
+    with pytest.raises(ValueError, match=r'to the pattern "q\*"'):
+        ENQUEUES[call](db, send)
+    ENQUEUES[call](db, send, queue=queue)

@@ -136,7 +136,7 @@ def test_jobs_reuse_threads_without_sharing_context_variables(db, queue, jobs, n
 import jobq
 from child_jobs import in_executor, in_thread
 
-@jobq.job_many(queue="unused", size=1, wait=0)
+@jobq.job_many(queue="*", size=1, wait=0)
 def in_chunk(payloads):
     return [in_thread.function(payload) for payload in payloads]
 

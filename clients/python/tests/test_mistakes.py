@@ -28,7 +28,8 @@ def test_snooze_rejects_missing_unknown_or_conflicting_arguments():
 
 @pytest.mark.parametrize("option", ["group_key", "unique_key", "cost"])
 def test_type_error_names_the_invalid_option(db, queue, option):
-    job = jobq.job(queue=queue, **{option: lambda payload: payload})(lambda payload: None)
+    options = {option: lambda payload: payload, "on_conflict": "keep"}
+    job = jobq.job(queue=queue, **options)(lambda payload: None)
     with pytest.raises(TypeError, match=f"{option} must be"):
         job.enqueue(db, 1.5)
     with pytest.raises(TypeError, match=f"each item in {option}s must be"):

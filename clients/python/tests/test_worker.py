@@ -600,7 +600,7 @@ def test_health_endpoint_reports_worker_status(db, queue):
 def test_worker_uses_two_connections_regardless_of_concurrency(db):
     names = [f"many{n}" for n in range(20)]
 
-    @jobq.job(queue=names[0])
+    @jobq.job(queue="many*")
     async def sleep(payload):
         await asyncio.sleep(0.1)
 

@@ -22,6 +22,7 @@ from ._job.run import check_definition
 from ._text import Interval
 from ._worker.handler_registry import Definitions
 from ._worker.inline import run_inline
+from ._worker.queue_patterns import without_overlaps
 from ._worker.worker import Worker, find_jobs
 from .errors import Discard, ResultDropped, RetryIn, unwrap_exception_group
 
@@ -33,6 +34,7 @@ _CREATE_QUEUES_SQL = (
     "SELECT jobq.create_queue(q, on_conflict => 'keep')"
     " FROM unnest(%s::text[]) q WHERE jobq._can_create_queue(q)"
 )
+_LIST_QUEUES_SQL = "SELECT queue FROM jobq.queues WHERE queue ^@ ANY (%s::text[]) ORDER BY 1"
 _WAIT_IDLE_SQL = "CALL jobq.wait_idle(%s, '200 ms', stop_at => %s::text::timestamptz)"
 
 
@@ -55,18 +57,20 @@ def enqueued[P](db: object, job: Definition[P], queue: str | None = None) -> Any
     Args:
         db: The connection or session to use. With an async connection, await the result.
         job: The job definition.
-        queue: The queue to inspect. Defaults to the definition's queue.
+        queue: The queue or pattern to inspect. Defaults to the definition's.
     """
     check_definition("job", job)
 
     def read(rows: drivers.Rows) -> list[P]:
         return [job.codec.restore(_text.from_json(text), text) for (text,) in rows]
 
+    queue = queue or job.queue
+    operator = "^@" if queue.endswith("*") else "="
     sql = (
-        "SELECT payload::text FROM jobq.jobs WHERE queue = {} AND name = {}"
+        f"SELECT payload::text FROM jobq.jobs WHERE queue {operator} {{}} AND name = {{}}"
         " AND state IN ('ready', 'delayed', 'suspended', 'pending') ORDER BY job_id"
     )
-    return drivers.run_query(db, sql, [queue or job.queue, job.name], read)
+    return drivers.run_query(db, sql, [queue.removesuffix("*"), job.name], read)
 
 
 @overload
@@ -113,7 +117,7 @@ def run_all(
             raised right away, even with `ignore_errors`.
     """
     definitions = find_jobs(jobs)
-    queues = sorted({definition.queue for definition in definitions.values()})
+    queues = without_overlaps(queue for queue, _ in definitions)
     error_context = _reraise_handler_errors(definitions, ignore_errors)
 
     async def run_async() -> None:
@@ -144,7 +148,7 @@ async def run_all_async(
         ignore_errors: Do not raise handler errors. Use this to test retries.
     """
     definitions = find_jobs(jobs)
-    queues = sorted({definition.queue for definition in definitions.values()})
+    queues = without_overlaps(queue for queue, _ in definitions)
     with (
         _reraise_handler_errors(definitions, ignore_errors) as wrapped,
         psycopg.connect(conninfo(url), autocommit=True) as db,
@@ -228,18 +232,25 @@ def _wait_idle(
     db: psycopg.Connection[Any], worker: Worker, queues: list[str], ahead: Interval | None
 ) -> None:
     _use_read_committed(db)
-    db.execute(_CREATE_QUEUES_SQL, [queues])
+    names = [queue for queue in queues if not queue.endswith("*")]
+    prefixes = [queue[:-1] for queue in queues if queue.endswith("*")]
+
+    def list_queues() -> list[str]:
+        return names + [name for (name,) in db.execute(_LIST_QUEUES_SQL, [prefixes])]
+
+    db.execute(_CREATE_QUEUES_SQL, [names])
     sql = "SELECT (jobq.clock() + %s::text::interval)::text"
     (until,) = db.execute(sql, [None if ahead is None else _text.interval(ahead)]).fetchall()[0]
     deadline = time.monotonic() + RUN_ALL_TIMEOUT
     while True:
-        (idle,) = db.execute(_WAIT_IDLE_SQL, (queues, until)).fetchall()[0]
+        awaited = list_queues()
+        (idle,) = db.execute(_WAIT_IDLE_SQL, (awaited, until)).fetchall()[0]
         health = worker.health()
         if (error := worker._slots.last_transaction_error) is not None:
             raise error
         if until is not None and health["unknown"]:  # unhandled jobs would be retried forever
             raise LookupError(f"no handler for jobs named {', '.join(health['unknown'])}")
-        if idle:
+        if idle and awaited == list_queues():  # a job may have created a queue
             return
         if time.monotonic() > deadline:
             problems = "".join(f"; {problem}" for problem in health["problems"])

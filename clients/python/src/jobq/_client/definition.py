@@ -33,7 +33,7 @@ from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, Job
 from .._text import UnreadableJson
 from ..errors import ResultDropped, dropped_reason, raise_if_outcome
 from . import declared_schedules
-from .enqueue import parse_job_id, parse_job_ids, send_jobs
+from .enqueue import check_derived_key, parse_job_id, parse_job_ids, send_jobs
 
 Function = Callable[..., Any]
 
@@ -202,7 +202,7 @@ class Definition[P](BaseDefinition[P]):
                 raise TypeError("cannot specify both group_key and group_keys")
             options["group_keys"] = [key] * len(texts)
         merged = self._with_defaults(function, payloads, {**options, **fixed})
-        queue = merged.pop("queue", self.queue)
+        queue = self._destination(merged.pop("queue", self.queue))
         headers = merged.pop("headers", None)
         headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
         if len(headers) != len(texts):
@@ -251,7 +251,7 @@ class Definition[P](BaseDefinition[P]):
     ) -> Iterator[str]:
         """Internal: builds the `jobs` argument of `jobq.spawn` for `job.run_many`."""
         check_options("run_many", options, ChildOptions.__annotations__)
-        queue = options.get("queue", self.queue)
+        queue = self._destination(options.get("queue", self.queue))
         headers = options.get("headers") or {}
         jobs = [
             NewJob(self.name, queue, json.loads(self.codec.serialize(payload)), dict(headers))
@@ -290,12 +290,25 @@ class Definition[P](BaseDefinition[P]):
             headers = to_jsonb(job.headers or {}, "headers") if job.headers or run.headers else None
             yield to_jsonb(job.payload, "payload"), headers
 
+    def _destination(self, queue: str) -> str:
+        if isinstance(queue, str) and queue.endswith("*"):
+            raise ValueError(
+                f'cannot enqueue job "{self.name}" to the pattern "{queue}": name one queue with'
+                " the queue option"
+            )
+        return queue
+
     def _with_defaults(
         self, function: str, payloads: list[P], options: dict[str, Any]
     ) -> dict[str, Any]:
         merged = {**self._default_options(function, payloads), **options}
         if options.get("run_at") is not None and "delay" not in options:
             merged.pop("delay", None)
+        if "unique_key" in self._derived_options:
+            option = "unique_keys" if function == "enqueue_many" else "unique_key"
+            keys = merged[option] if function == "enqueue_many" else [merged[option]]
+            if option not in options and any(key is not None for key in keys):
+                check_derived_key(self.name, merged)
         if merged.get("unique_key", "") is None and "unique_key" in self._derived_options:
             # This job has no unique key, so drop the options that require one.
             merged = {
@@ -350,6 +363,8 @@ class Definition[P](BaseDefinition[P]):
                 `on_conflict="skip"`.
 
         Raises:
+            TypeError: If the definition derives a unique key, and neither it nor this call sets
+                `on_conflict` or `unique_for`.
             ValueError: If the payload contains a NUL character or lone surrogate.
         """
         drivers.check_connection(db)
@@ -603,10 +618,12 @@ def job(
     raw `COMMIT` statement is only detected with asyncpg.
 
     Args:
-        queue: The queue name. The first enqueue creates the queue, if your role may create queues.
+        queue: The queue that the handler serves. The first enqueue creates it, if your role may
+            create queues. A pattern such as `"mail*"` serves every queue with that prefix, and each
+            enqueue must then name one with its `queue` option.
         name: The job name. Defaults to the function's name, so pass the old name if you rename a
             function while jobs are waiting. `"*"` defines a catch-all handler for the jobs in
-            `queue` that have no other handler, including unnamed jobs. Its queue can be a pattern.
+            `queue` that have no other handler, including unnamed jobs.
         tx: Makes the handler transactional: it gets the connection as its third argument, and its
             writes commit together with the job's completion. Pass a function that returns a context
             manager, such as `engine.begin`, `Session.begin`, `transaction.atomic` or a psycopg
@@ -627,7 +644,8 @@ def job(
         around_job: Middleware around the handler, inside the worker's middleware. The first is the
             outermost. `perform` skips it.
         **options: Default options for every enqueue: see `DefaultOptions`. Here, `group_key`,
-            `unique_key` and `cost` are functions of the payload.
+            `unique_key` and `cost` are functions of the payload. With `unique_key`, the definition
+            or each call must set `on_conflict` or `unique_for`.
 
     Returns:
         A decorator that returns a `Definition`.
@@ -689,12 +707,14 @@ def job_many(
     - `tx`, `suspend`, `continue_as_new` and `processes` are not supported.
 
     Args:
-        queue: The queue name. The first enqueue creates the queue, if your role may create queues.
+        queue: The queue that the handler serves. The first enqueue creates it, if your role may
+            create queues. A pattern such as `"mail*"` serves every queue with that prefix, and each
+            enqueue must then name one with its `queue` option.
         size: The maximum number of jobs per chunk.
         wait: How long to wait for a chunk to fill, in seconds.
         name: The job name. Defaults to the function's name, so pass the old name if you rename a
             function while jobs are waiting. `"*"` defines a catch-all handler for the jobs in
-            `queue` that have no other handler, including unnamed jobs. Its queue can be a pattern.
+            `queue` that have no other handler, including unnamed jobs.
         parse: Validates and converts the stored JSON before the handler receives it, instead of
             using the type annotation. An error fails only that job.
         returns: The type in which a parent job receives this job's result. Defaults to the
@@ -710,7 +730,8 @@ def job_many(
         around_job: Middleware around the handler, inside the worker's middleware. The first is the
             outermost. `perform` skips it.
         **options: Default options for every enqueue: see `DefaultOptions`. Here, `group_key`,
-            `unique_key` and `cost` are functions of the payload.
+            `unique_key` and `cost` are functions of the payload. With `unique_key`, the definition
+            or each call must set `on_conflict` or `unique_for`.
 
     Returns:
         A decorator that returns a `Definition`.

@@ -17,6 +17,18 @@ from .schedules import schedule_in_same_queue
 _JSONB_PARAM = "CAST({} AS text)::jsonb"
 
 
+def check_derived_key(job_name: str, options: Mapping[str, Any]) -> None:
+    """Call this for a key that is derived from the payload, where no default suits everyone."""
+    if options.get("on_conflict") is None and options.get("unique_for") is None:
+        raise TypeError(
+            f'job "{job_name}" derives its unique key from the payload, so its definition or this'
+            " call must set on_conflict or unique_for. With 'keep', a duplicate is dropped, and the"
+            " job that has the key may run without seeing your transaction. With 'replace', a job"
+            " always runs after your commit, but transactions that enqueue the same key wait for"
+            " each other"
+        )
+
+
 def build_call(
     function: str, queue: str, payload: str, options: Mapping[str, Any]
 ) -> tuple[str, list[str | None]]:

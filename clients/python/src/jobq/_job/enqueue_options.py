@@ -42,9 +42,9 @@ class _EnqueueOptions(_JobOptions, total=False):
     on_conflict: OnConflict
     """What happens if the unique key is taken:
 
-    - `"keep"` (the default) returns the existing job's ID.
-    - `"replace"` updates the waiting job's content and start time. If that job is running or has
-      begun a workflow, a new job is added instead.
+    - `"keep"` returns the existing job's ID. It is the default for a key that the call passes.
+    - `"replace"` updates the waiting job's content and start time. If that job has ever started, a
+      new job is added instead.
     - `"error"` fails with SQLSTATE 42710.
     - `"skip"` adds nothing, and returns 0 as the ID.
     """
@@ -59,7 +59,10 @@ class _Destination(TypedDict, total=False):
     """What schedules and every kind of enqueue accept."""
 
     queue: str
-    """The queue to use instead of the definition's queue."""
+    """The queue to use instead of the definition's queue.
+
+    A worker needs a handler for that queue, or for a pattern that matches it.
+    """
     group_key: Key
     """The job's group, up to 256 bytes.
 
@@ -162,7 +165,10 @@ class DefaultOptions(_EnqueueOptions, _DebounceOptions, total=False):
     group_key: Callable[[Any], Key | None]
     """Computes the job's group key from its payload. Return `None` for no group."""
     unique_key: Callable[[Any], Key | None]
-    """Computes the job's deduplication key from its payload. Return `None` for no key."""
+    """Computes the job's deduplication key from its payload. Return `None` for no key.
+
+    The definition or each call must then set `on_conflict` or `unique_for`.
+    """
     cost: Callable[[Any], int | None]
     """Computes the job's rate limit cost from its payload. Return `None` for the default of 1."""
 

@@ -560,12 +560,11 @@ class Claimer(threading.Thread):
         name = run.name or ""
         if name not in self.unhandled_names and len(self.unhandled_names) < MAX_UNHANDLED_NAMES:
             self.unhandled_names.add(name)
-            reason = f'no handler for jobs named "{name}"'
             run.log(
                 logging.WARNING,
-                "was released for other workers: %s. Check the job name, or add its module to the"
-                " worker's jobs",
-                reason,
+                'was released for other workers: no handler for jobs named "%s". %s',
+                name,
+                self._handlers.advice_for_unhandled(run),
             )
         return RELEASE_UNHANDLED
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from .._client.definition import Definition
 from .._job.run import JobRun, is_dead_letter
-from .pools import matches_queue
+from .queue_patterns import matches_queue
 
 Definitions = Mapping[tuple[str, str], Definition[Any]]  # keyed by (queue, job name)
 
@@ -13,41 +13,39 @@ Definitions = Mapping[tuple[str, str], Definition[Any]]  # keyed by (queue, job 
 class HandlerRegistry:
     def __init__(self, definitions: Definitions) -> None:
         self._by_queue: dict[str, dict[str | None, Definition[Any]]] = {}
-        self._by_name: dict[str | None, Definition[Any]] = {}
         for (queue, name), definition in definitions.items():
             self._by_queue.setdefault(queue, {})[name] = definition
-            if name != "*":
-                self._by_name.setdefault(name, definition)
-        # An exact queue name takes precedence over these, and a longer pattern over a shorter one.
-        self._pattern_catch_alls = sorted(
-            (
-                each
-                for (queue, name), each in definitions.items()
-                if name == "*" and queue.endswith("*")
-            ),
-            key=lambda definition: -len(definition.queue),
-        )
+        patterns = [queue for queue in self._by_queue if queue.endswith("*")]
+        self._patterns = sorted(patterns, key=len, reverse=True)
 
     def for_job(self, run: JobRun) -> Definition[Any] | None:
         """Returns the definition that handles the job, or None.
 
-        A dead-letter job has the same name as the job that failed, so it must not fall back to
-        another queue's handler, which would repeat the original work.
+        A dead-letter job has the same name as the job that failed, so it must not fall back to a
+        pattern's handler, which could repeat the original work.
         """
-        queue_handlers = self._by_queue.get(run.queue) or {}
-        if run.name in queue_handlers:
-            return queue_handlers[run.name]
+        handlers = self._by_queue.get(run.queue) or {}
+        if run.name in handlers:
+            return handlers[run.name]
+        if "*" in handlers:
+            return handlers["*"]
         if is_dead_letter(run):
-            return (
-                next(iter(queue_handlers.values()))
-                if len(queue_handlers) == 1
-                else queue_handlers.get("*")
-            )
-        return (
-            self._by_name.get(run.name)
-            or queue_handlers.get("*")
-            or next(
-                (each for each in self._pattern_catch_alls if matches_queue(each.queue, run.queue)),
-                None,
-            )
-        )
+            return next(iter(handlers.values())) if len(handlers) == 1 else None
+        for pattern in self._patterns:
+            if matches_queue(pattern, run.queue):
+                handlers = self._by_queue[pattern]
+                if definition := handlers.get(run.name) or handlers.get("*"):
+                    return definition
+        return None
+
+    def advice_for_unhandled(self, run: JobRun) -> str:
+        """Explains how to fix a job for which `for_job` has found no handler."""
+        if is_dead_letter(run):
+            return f'A dead-letter queue needs its own handler: define one for queue "{run.queue}"'
+        for queue, handlers in self._by_queue.items():
+            if run.name in handlers:
+                return (
+                    f'The handler with that name serves only queue "{queue}": define the job for'
+                    f' queue "{run.queue}" too, or for a pattern that matches both'
+                )
+        return "Check the job name, or add its module to the worker's jobs"

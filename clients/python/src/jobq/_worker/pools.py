@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from .._client.definition import PoolInfo
+from .queue_patterns import queues_overlap
 
 DEFAULT_CONCURRENCY = 10  # for queues whose handlers don't use a pool
 
@@ -41,9 +42,8 @@ class PoolUsage:
         self._queues_by_pool: dict[PoolInfo, list[str]] = {}
         pairs = list(handlers)
         for name in queues:
-            queue_pools = [pool for queue, pool in pairs if matches_queue(name, queue)]
-            # A queue with no handlers of its own can run any handler, matched by job name.
-            for pool in filter(None, dict.fromkeys(queue_pools or (pool for _, pool in pairs))):
+            queue_pools = [pool for queue, pool in pairs if queues_overlap(name, queue)]
+            for pool in filter(None, dict.fromkeys(queue_pools)):
                 self._queues_by_pool.setdefault(pool, []).append(name)
 
     def slots_by_queue(self, default: int = DEFAULT_CONCURRENCY) -> dict[str, int]:
@@ -68,7 +68,3 @@ class PoolUsage:
                     f" has only {pool.size} connections, so jobs may time out waiting for one:"
                     f" lower the concurrency, or increase {pool.size_setting}"
                 )
-
-
-def matches_queue(name: str, queue: str) -> bool:
-    return queue.startswith(name[:-1]) if name.endswith("*") else queue == name

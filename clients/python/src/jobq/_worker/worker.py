@@ -30,7 +30,8 @@ from .handler_registry import Definitions
 from .health import serve_health
 from .limits import WorkerLimits
 from .patching import require_real_threads
-from .pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool, matches_queue
+from .pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool
+from .queue_patterns import queues_overlap, without_overlaps
 from .report import FINAL_REPORT_TIMEOUT, WorkerReporter
 from .results import ResultWriter
 from .slots import SlotManager
@@ -226,9 +227,9 @@ class Worker:
         self._cancelled: asyncio.CancelledError | None = None
         self._error: Exception | None = None
         self._exit_reason: str | None = None
-        self.set_queues(
-            dict.fromkeys(d.queue for d in definitions.values()) if queues is None else queues
-        )
+        if queues is None:
+            queues = dict.fromkeys(without_overlaps(queue for queue, _ in definitions))
+        self.set_queues(queues)
 
     def set_queues(self, queues: Mapping[str, int | None]) -> None:
         """Replaces the worker's queues and their concurrency, even while it is running.
@@ -264,8 +265,7 @@ class Worker:
     def _warn_about_missing_queues(self) -> None:
         patterns = self._slots.active_queues
         for queue, name in self._handled_jobs:
-            # The Django backend registers one handler for all queues, as "*".
-            if patterns and queue != "*" and not any(matches_queue(p, queue) for p in patterns):
+            if patterns and not any(queues_overlap(p, queue) for p in patterns):
                 log.warning(
                     'job "%s" has a handler, but this worker does not process its queue: add "%s"'
                     " to the worker's queues",
