@@ -58,7 +58,7 @@ func (j *Job) encodeReport(what string, value any) ([]byte, error) {
 	case string:
 		return json.Marshal(pgjson.Escape(v))
 	}
-	text, problem := pgjson.Encode("value", value)
+	text, problem := pgjson.EncodeForDisplay("value", value)
 	if problem == nil {
 		return text, nil
 	}

@@ -39,10 +39,18 @@ func EncodePayload[T any](payload T) (json.RawMessage, error) {
 
 // EncodeAs encodes a value that will be decoded into readAs, which is nil if that type is unknown.
 func EncodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
+	return encode(root, value, readAs, valueCheck{isReadBack: readAs != nil})
+}
+
+// EncodeForDisplay is like Encode, but lets secrets mask themselves. It is for logs and progress.
+func EncodeForDisplay(root string, value any) ([]byte, error) {
+	return encode(root, value, nil, valueCheck{allowsMasks: true})
+}
+
+func encode(root string, value any, readAs reflect.Type, check valueCheck) ([]byte, error) {
 	if summary, ok := summarizeExec(value); ok {
 		return json.Marshal(summary)
 	}
-	var check valueCheck
 	if problem := check.visit(reflect.ValueOf(value), 0); problem != nil {
 		return nil, problem.under(root)
 	}
@@ -56,7 +64,7 @@ func EncodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
 		}
 	}
 	if check.sawMarshaler && bytes.Contains(text, replacementCharacter) {
-		check.findsRepairs = true
+		check.findsRepairs, check.allowsMasks = true, true
 		if problem := check.visit(reflect.ValueOf(value), 0); problem != nil {
 			return nil, problem.under(root)
 		}

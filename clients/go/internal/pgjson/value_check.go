@@ -45,6 +45,8 @@ type valueCheck struct {
 	oneWay       reflect.Type // a type that has a marshal method but no unmarshal method
 
 	findsRepairs bool // also check each marshal method with repairsUTF8, which is slow
+	allowsMasks  bool
+	isReadBack   bool // the reader decodes the JSON into the value's own type
 }
 
 // visit returns the first problem in v, or nil if there is none.
@@ -183,8 +185,8 @@ func typeName(t reflect.Type) string {
 	return t.String()
 }
 
-// visitMarshaler trusts a type's own marshal method. But a struct also inherits that method from an
-// embedded type such as time.Time, and its other fields are then lost.
+// visitMarshaler trusts a type's own marshal method, unless it produces a mask. But a struct also
+// inherits that method from an embedded type such as time.Time, and its other fields are then lost.
 func (c *valueCheck) visitMarshaler(v reflect.Value, info *typeInfo) *valueProblem {
 	if v.Type() == rawMessageType {
 		c.sawRawJSON = true
@@ -195,6 +197,10 @@ func (c *valueCheck) visitMarshaler(v reflect.Value, info *typeInfo) *valueProbl
 	}
 	if c.findsRepairs && repairsUTF8(v) {
 		return &valueProblem{reason: reasonUTF8}
+	}
+	if !c.allowsMasks && isMasked(v, c.isReadBack || info.unmarshals) {
+		return &valueProblem{reason: fmt.Sprintf("is a %s, whose marshal method masks or replaces "+
+			`its contents: store an ID or a plain string instead, or tag the field json:"-"`, v.Type())}
 	}
 	if info.embeddedMarshaler < 0 {
 		return nil
@@ -315,8 +321,10 @@ func collectFields(t reflect.Type, index []int, outer []reflect.Type) (fields []
 			fields = append(fields, collectFields(target, fieldIndex, outer)...)
 			continue
 		}
+		omitsZero := strings.Contains(options, "omitzero") || strings.Contains(options, "omitempty") &&
+			f.Type.Kind() != reflect.Struct && f.Type.Kind() != reflect.Array
 		field := structField{
-			name: f.Name, index: fieldIndex, omitsZero: strings.Contains(options, "omitzero"),
+			name: f.Name, index: fieldIndex, omitsZero: omitsZero,
 			isExported: f.IsExported() && !isEmbeddedStruct || isEmbeddedStruct && name != "",
 			isEmbeddedMap: embeds && (target == rawMessageType ||
 				target.Kind() == reflect.Map && target.Key().Kind() == reflect.String),
