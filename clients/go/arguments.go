@@ -18,6 +18,7 @@ type sqlCall struct {
 	args          map[string]namedArgument
 	headers       map[string]any
 	resetSettings []string // setting names collected from Reset options
+	hasDerivedKey bool     // the definition has computed a unique key from a payload
 	err           error
 }
 
@@ -42,6 +43,10 @@ func newCallWithOptions(function string, bulkCount int, options ...optionFunc) (
 func (a *sqlCall) add(name, sqlType, value string) {
 	a.checkText(name, value)
 	a.args[name] = namedArgument{"%s::text::" + sqlType, value}
+}
+
+func (a *sqlCall) hasAny(names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return a.args[name].expression != "" })
 }
 
 // checkText sets a.err if a value is not valid UTF-8. JSON encoding would silently replace the

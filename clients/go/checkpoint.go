@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 
@@ -42,7 +43,11 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 			return err
 		}
 		j.checkpoint.Store(&text)
-		j.usedNames().checkpoints.Add(1)
+		used := j.usedNames()
+		if used.checkpoints.Add(1); used.resumed.Load() && !used.checkpointMoved.Load() {
+			earlier, _ := j.store.findStep(checkpointStep)
+			used.checkpointMoved.Store(!bytes.Equal(pgjson.AsStored(earlier), pgjson.AsStored(text)))
+		}
 		if isCancelled {
 			return j.interruptIfAborted(ctx, abortErrors[AbortCancelled])
 		}
@@ -57,6 +62,8 @@ func Checkpoint[T any](job *Job) (value T, found bool, err error) {
 	text, found := job.store.findStep(checkpointStep)
 	if saved := job.checkpoint.Load(); saved != nil {
 		text, found = pgjson.AsStored(*saved), true
+	} else {
+		job.usedNames().resumed.Store(true)
 	}
 	if !found {
 		return value, false, nil

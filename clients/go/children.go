@@ -106,7 +106,7 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[
 //
 // The children are enqueued only once, as a named step, and are cancelled if the parent is. While
 // they run, RunMany returns [ErrSuspended], as [Job.Suspend] does. The handler then runs again from
-// the top.
+// the top. In a transactional handler, RunMany marks the job dead.
 //
 // It returns the children's results in payload order. It returns an error if any child did not
 // complete, once all have finished. That error is a [*ChildFailed], and the other children's
@@ -201,7 +201,8 @@ func Start[R, T any](ctx context.Context, job *Job, step string, child Definitio
 //
 // While the child runs, Result returns [ErrSuspended], as [Run] does. A job can wait for only one
 // thing at a time, so do not call it from parallel goroutines. It returns a [*ChildFailed] if the
-// child did not complete, and [ErrResultDropped] as [RunMany] does.
+// child did not complete, and [ErrResultDropped] as [RunMany] does. In a transactional handler, it
+// marks the job dead.
 func (h *ChildHandle[R]) Result(ctx context.Context) (result R, err error) {
 	child := h.finished.Load()
 	if child == nil {
@@ -233,6 +234,9 @@ func (j *Job) childOutcomes(ctx context.Context, step, childName string, onBegin
 	var saved []failedChild
 	var discardedID string
 	find := func() (_ bool, err error) {
+		if err = j.checkNotTransactional(); err != nil {
+			return false, err
+		}
 		if err = onBegin(); err != nil {
 			return false, err
 		}
@@ -329,6 +333,14 @@ func (d Definition[T]) childJobs(payloads []T, options []ChildOption) childJobs 
 	return childJobs{
 		name: d.name, queue: d.queue, count: len(payloads),
 		payload: func(i int) (json.RawMessage, error) { return pgjson.EncodePayload(payloads[i]) },
+		validate: func() error {
+			for _, payload := range payloads {
+				if _, err := d.buildCall("enqueue", []T{payload}, combineOptions(options)); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
 		serialize: func(ctx context.Context, send func([]byte) error) error {
 			return d.serializeChildren(ctx, payloads, options, send)
 		},

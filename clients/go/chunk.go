@@ -84,7 +84,7 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 func (r *jobRunner) addBulkHandler(name string, m *bulkHandler) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.bulkHandlers[r.handlers.byQueue[m.queue][name]] = m
+	r.bulkHandlers[r.handlers[m.queue][name]] = m
 	r.setChunkSizes()
 }
 
@@ -93,7 +93,7 @@ func (r *jobRunner) addBulkHandler(name string, m *bulkHandler) {
 func (r *jobRunner) setChunkSizes() {
 	for _, m := range r.bulkHandlers {
 		for _, q := range r.slots.queues {
-			if matchesQueue(q.name, m.queue) {
+			if queuesOverlap(q.name, m.queue) {
 				q.chunkSize = max(q.chunkSize, m.size)
 			}
 		}

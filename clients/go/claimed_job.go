@@ -36,6 +36,8 @@ type jobRun struct {
 	startedInTx       bool // a transactional handler got its transaction, and was called
 	missedByHeartbeat bool // a heartbeat found the lease gone while the job was leaving it
 
+	timeoutSource uint8 // flagHandlerTimeout, flagQueueTimeout, or 0 for the job's own
+
 	claimedAt      time.Time
 	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
 	leaseDuration  time.Duration
@@ -72,8 +74,14 @@ func (j *jobRun) timeoutMessage() string {
 	if rounded := j.timeout.Round(100 * time.Millisecond); rounded >= time.Second {
 		duration = fmt.Sprintf("%.6g s", rounded.Seconds())
 	}
-	return "timed out after " + duration +
-		". If the job needs longer, increase the timeout on the job or its queue"
+	owner := "the job's"
+	switch j.timeoutSource {
+	case flagHandlerTimeout:
+		owner = "its handler's"
+	case flagQueueTimeout:
+		owner = "its queue's"
+	}
+	return "timed out after " + duration + ". If the job needs longer, increase " + owner + " timeout"
 }
 
 // coolDownOperation returns the cool-down to send before releasing the job, or nil if there is

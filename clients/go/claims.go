@@ -63,6 +63,8 @@ type claimer struct {
 	mode        claimMode
 	queueCount  int
 	queueOffset int // rotates the queue that a claim starts with
+
+	handlerLimits []byte // see encodeLimits; set by Run
 }
 
 // connect opens the connection and verifies that jobq is installed. It retries while the server is

@@ -1,6 +1,10 @@
 package jobq
 
-import "maps"
+import (
+	"fmt"
+	"maps"
+	"strings"
+)
 
 // Definition describes a kind of job: its name, queue, payload type and default options. Create one
 // with [Define].
@@ -21,11 +25,19 @@ type Definition[T any] struct {
 // defaults for every enqueue. It does not access the database, so you can use it in a package-level
 // variable.
 //
-// A handler for the name "*" receives the jobs that have no other handler, but only from its own
-// queue, which can be a pattern such as "mail*". Use json.RawMessage as T to accept any payload.
+// A handler serves only its definition's queue, which can be a pattern such as "mail*". A handler
+// for the name "*" receives that queue's other jobs: use json.RawMessage as T to accept any payload.
 // Jobs enqueued without a name have the name "".
 func Define[T any](name, queue string, options ...EnqueueOption) Definition[T] {
 	return Definition[T]{name: name, queue: queue, options: options}
+}
+
+// WithQueue returns a copy of the definition for another queue, with the same options. With a queue
+// per tenant, enqueue with WithQueue("tenant_42"), and register the handler for "tenant_*". A
+// pattern is only for handlers, so enqueueing to one is an error.
+func (d Definition[T]) WithQueue(queue string) Definition[T] {
+	d.queue = queue
+	return d
 }
 
 // WithGroupKey returns a copy of the definition that computes each job's [GroupKey] from its
@@ -36,6 +48,11 @@ func (d Definition[T]) WithGroupKey(key func(T) string) Definition[T] {
 
 // WithUniqueKey returns a copy of the definition that computes each job's [UniqueKey] from its
 // payload. An empty key means no deduplication.
+//
+// The definition or the call must also set [OnConflict] or [UniqueFor], or enqueueing fails. With
+// [ConflictKeep], a duplicate is dropped, and the job that has the key may run without seeing your
+// transaction. With [ConflictReplace], a job always runs after your commit, but transactions that
+// enqueue the same key wait for each other.
 func (d Definition[T]) WithUniqueKey(key func(T) string) Definition[T] {
 	return d.withKey("unique_key", key)
 }
@@ -61,6 +78,7 @@ func (d Definition[T]) defaults(payloads []T) optionFunc {
 			keys := make([]string, len(payloads))
 			for i, payload := range payloads {
 				keys[i] = key(payload)
+				a.hasDerivedKey = a.hasDerivedKey || name == "unique_key" && keys[i] != ""
 			}
 			if a.bulkCount > 0 {
 				setKeys(name+"s", keys).apply(a)
@@ -88,6 +106,10 @@ func (d Definition[T]) defaults(payloads []T) optionFunc {
 func (d Definition[T]) buildCall(
 	function string, payloads []T, options optionFunc,
 ) (*sqlCall, error) {
+	if strings.HasSuffix(d.queue, "*") {
+		return nil, fmt.Errorf("jobq: cannot enqueue job %q to the pattern %q: choose a queue with "+
+			"WithQueue", d.name, d.queue)
+	}
 	bulkCount := 0
 	if function == "enqueue_many" {
 		bulkCount = len(payloads)
@@ -95,6 +117,16 @@ func (d Definition[T]) buildCall(
 	a, err := newCallWithOptions(function, bulkCount, d.defaults(payloads), options)
 	if err != nil {
 		return nil, err
+	}
+	if a.hasDerivedKey && !a.hasAny("on_conflict", "unique_for") {
+		given, _ := newCallWithOptions(function, bulkCount, options)
+		if !given.hasAny("unique_key", "unique_keys") {
+			return nil, fmt.Errorf("jobq: job %q derives its unique key from the payload, so its "+
+				"definition or this call must set OnConflict or UniqueFor. With ConflictKeep, a "+
+				"duplicate is dropped, and the job that has the key may run without seeing your "+
+				"transaction. With ConflictReplace, a job always runs after your commit, but "+
+				"transactions that enqueue the same key wait for each other", d.name)
+		}
 	}
 	if d.name != "" && function == "schedule" {
 		a.add("job_name", "text", d.name)

@@ -96,6 +96,8 @@ const (
 	flagChild
 	flagFinishedWaits
 	flagBatchMember
+	flagHandlerTimeout
+	flagQueueTimeout
 )
 
 // parse fills in the job from its line of a claim response, and reports whether it has a timeout.
@@ -117,6 +119,7 @@ func (j *jobRun) parse(line []byte, previous *jobRun) (hasTimeout bool) {
 	j.attemptLimit = int32(j.MaxAttempts-j.Attempt) + attemptsUsed
 	j.crashUsesAttempt, j.isChild = flags&flagCrashUsesAttempt != 0, flags&flagChild != 0
 	j.hasFinishedWaits, j.isBatchMember = flags&flagFinishedWaits != 0, flags&flagBatchMember != 0
+	j.timeoutSource = uint8(flags & (flagHandlerTimeout | flagQueueTimeout))
 	j.Round = int(v.nextInt())
 	if wait := v.nextString(""); wait != "" {
 		unreached := wait // so that only these jobs allocate

@@ -18,8 +18,8 @@ import (
 // privilege. The first enqueue creates the queue, if your role may create queues.
 //
 // The payload is encoded with encoding/json. Enqueue returns an error if that would lose data, such
-// as an unexported field that is set, invalid UTF-8, or a large integer in a field of type any. To
-// omit a field on purpose, tag it json:"-".
+// as an unexported field that is set, invalid UTF-8, a large integer in a field of type any, or a
+// secret that marshals as a mask. To omit a field on purpose, tag it json:"-".
 //
 // It returns the job ID. For a duplicate unique key, this is the existing job's ID, or 0 with
 // [ConflictSkip]. If a job with another name holds the key, the call fails with SQLSTATE 22023.
@@ -82,7 +82,8 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 	var payloadsJSON string
 	err = db.QueryRow(ctx,
 		`SELECT coalesce(json_agg(payload ORDER BY job_id), '[]')::text FROM jobq.jobs
-		WHERE queue = $1 AND coalesce(name, '') = $2
+		WHERE (queue = $1 OR $1 LIKE '%*' AND starts_with(queue, left($1, -1)))
+		AND coalesce(name, '') = $2
 		AND state IN ('ready', 'delayed', 'suspended', 'pending', 'active')`,
 		d.queue, d.name).Scan(&payloadsJSON)
 	if err == nil {

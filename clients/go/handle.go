@@ -7,7 +7,9 @@ import (
 	"slices"
 )
 
-// Handle registers the handler for a job definition.
+// Handle registers the handler for a job definition. It serves only the definition's queue, which
+// can be a pattern such as "tenant_*". The definition's [MaxAttempts] and [Timeout] apply to every
+// job that has none of its own, whoever enqueued it.
 //
 // The handler's return value is stored as the job's result. If the handler returns an error, the
 // attempt fails, and the job is retried with backoff until it runs out of attempts. To choose
@@ -57,6 +59,7 @@ func register[T any](w *Worker, definition Definition[T],
 		run:        run,
 		middleware: slices.Concat(w.config.middleware, definition.aroundJob),
 		backoff:    definition.backoff,
+		limits:     limitsOf(definition.options),
 		definition: definition,
 	})
 }

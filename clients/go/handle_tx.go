@@ -16,6 +16,10 @@ import (
 // defer. Calling tx.Commit only returns an error. If the handler returns that error or ends the
 // transaction, the job is marked dead so that no write is repeated.
 //
+// The handler cannot wait, because it would repeat its writes when the job resumes: [Job.Suspend],
+// [Run], [RunMany] and [ChildHandle.Result] mark the job dead. Wait in a regular handler, and make
+// the writes in a transactional child job. Steps, checkpoints, [Start] and [Job.ContinueAsNew] work.
+//
 // Parallel steps share tx. They may call its Exec and QueryRow methods concurrently, because those
 // statements take turns with each other and with the saving of steps. Use its other methods, such
 // as Query, only while no other goroutine is running a step or using tx.
@@ -104,12 +108,15 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			if err := host.enterTransaction(shared); err != nil {
 				return err
 			}
-			defer shared.close() // in case of a panic
+			defer shared.close() // in case of runtime.Goexit
 			if pgxTx, ok := any(&tx).(*pgx.Tx); ok {
-				*pgxTx = handlerTx{*pgxTx, shared}
+				*pgxTx = handlerTx{*pgxTx, shared, job}
 			}
-			value, err = job.callHandler(ctx,
-				func() (any, error) { return fn(ctx, payload, job, tx) })
+			// Recover from a panic here, so that we can still tell whether the handler has committed.
+			value, err = job.callHandler(ctx, func() (any, error) {
+				return callRecovering(ctx,
+					func(ctx context.Context) (any, error) { return fn(ctx, payload, job, tx) })
+			})
 			shared.close()
 			outcome, err = host.finishTransaction(ctx, db, value, err)
 			return err

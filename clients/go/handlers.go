@@ -2,9 +2,12 @@ package jobq
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 )
 
 const catchAll = "*" // the name of a handler for all other jobs in its queue
@@ -15,6 +18,7 @@ type handler struct {
 	run        func(ctx context.Context, job *Job, host jobHost) ([]byte, error)
 	middleware []JobMiddleware // the worker's middleware, then the definition's
 	backoff    BackoffFunc     // nil to use the queue's backoff
+	limits     handlerLimits
 	definition roundEncoder
 }
 
@@ -38,64 +42,68 @@ type jobHost interface {
 
 // handlerRegistry selects a job's handler. See "How a handler is chosen" in
 // doc/reference/workers.md.
-type handlerRegistry struct {
-	byQueue map[string]map[string]*handler
-	byName  map[string]*handler // the first handler registered under each name, except catchAll
-}
-
-func newHandlerRegistry() handlerRegistry {
-	return handlerRegistry{map[string]map[string]*handler{}, map[string]*handler{}}
-}
+type handlerRegistry map[string]map[string]*handler // by queue or pattern, and then by job name
 
 func (h handlerRegistry) add(queue, name string, entry *handler) {
-	if h.byQueue[queue][name] != nil {
+	if h[queue][name] != nil {
 		panic(fmt.Sprintf("jobq: the worker already has a handler for jobs named %q: rename one "+
 			"of the jobs", name))
 	}
-	if h.byQueue[queue] == nil {
-		h.byQueue[queue] = map[string]*handler{}
+	if h[queue] == nil {
+		h[queue] = map[string]*handler{}
 	}
-	h.byQueue[queue][name] = entry
-	if name != catchAll && h.byName[name] == nil {
-		h.byName[name] = entry
-	}
+	h[queue][name] = entry
 }
 
-// forJob returns the job's handler, or nil if there is none. A dead-letter job only matches
-// handlers in its own queue, because it has the dead job's name but must not repeat that job's
-// work.
+// forJob returns the job's handler, or nil if there is none. A dead-letter job never matches a
+// pattern, because it has the dead job's name but must not repeat that job's work.
 func (h handlerRegistry) forJob(job *Job) *handler {
-	queueHandlers := h.byQueue[job.Queue]
+	queueHandlers := h[job.Queue]
 	if exactMatch := queueHandlers[job.Name]; exactMatch != nil {
 		return exactMatch
 	}
-	if job.isDeadLetter() {
-		if len(queueHandlers) == 1 {
-			for _, only := range queueHandlers {
-				return only
-			}
+	if !job.isDeadLetter() {
+		return h.find(job.Queue, job.Name)
+	}
+	if len(queueHandlers) == 1 {
+		for _, only := range queueHandlers {
+			return only
 		}
-		return queueHandlers[catchAll]
 	}
-	if exactMatch := h.byName[job.Name]; exactMatch != nil {
-		return exactMatch
+	return queueHandlers[catchAll]
+}
+
+// find returns the handler from this queue, or else from the longest matching pattern that has one.
+func (h handlerRegistry) find(queue, name string) (best *handler) {
+	if own := cmp.Or(h[queue][name], h[queue][catchAll]); own != nil {
+		return own
 	}
-	if wildcard := queueHandlers[catchAll]; wildcard != nil {
-		return wildcard
-	}
-	var best *handler
 	longest := 0
-	for pattern, handlers := range h.byQueue {
-		if len(pattern) > longest && matchesQueue(pattern, job.Queue) && handlers[catchAll] != nil {
-			best, longest = handlers[catchAll], len(pattern)
+	for pattern, handlers := range h {
+		if len(pattern) > longest && matchesQueue(pattern, queue) {
+			if entry := cmp.Or(handlers[name], handlers[catchAll]); entry != nil {
+				best, longest = entry, len(pattern)
+			}
 		}
 	}
 	return best
 }
 
-// has reports whether a handler with this name would serve a job in this queue.
-func (h handlerRegistry) has(queue, name string) bool {
-	return h.byQueue[queue][name] != nil || h.byName[name] != nil
+// describeMissing says that a job has no handler, and what to do about it.
+func (h handlerRegistry) describeMissing(job *Job) string {
+	problem := fmt.Sprintf("no handler for jobs named %q", job.Name)
+	for _, queue := range slices.Sorted(maps.Keys(h)) {
+		if h[queue][job.Name] == nil {
+			continue
+		}
+		cure := "register it for this queue or for a pattern, with WithQueue"
+		if job.isDeadLetter() {
+			cure = "a dead-letter queue needs its own handler"
+		}
+		return fmt.Sprintf("%s in queue %q. The handler with that name only serves %q: %s",
+			problem, job.Queue, queue, cure)
+	}
+	return problem + ". Check the job name, or register a handler with Handle"
 }
 
 // isDeadLetter reports whether the job's jobq_origin header refers to another job in another queue.

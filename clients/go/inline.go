@@ -24,6 +24,7 @@ const nextDueSQL = `SELECT coalesce(jobq._next_start(ARRAY(SELECT jsonb_array_el
 // inside it, as GORM does with a savepoint.
 func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error {
 	in := &inlineRunner{ctx: ctx, db: tx, handlers: w.runner.handlers, log: w.config.logBuffer.log}
+	in.limits = string(in.handlers.encodeLimits())
 	names, _ := w.slots.list()
 	queues, _ := json.Marshal(names)
 	if in.queryValue("SAVEPOINT jobq_job"); in.err != nil {
@@ -58,6 +59,7 @@ type inlineRunner struct {
 	ctx        context.Context
 	db         DB
 	handlers   handlerRegistry
+	limits     string // see encodeLimits
 	log        Logger
 	mu         sync.Mutex
 	err        error
@@ -190,6 +192,7 @@ func (inlineWriter) onLeaseLost(*jobRun)       {}
 func (inlineWriter) onUpdateBuffered(*jobRun)  {}
 func (inlineWriter) sendUpdates(*jobRun, bool) {}
 func (inlineWriter) onTransaction(*jobRun)     {}
+func (inlineWriter) isStopping() bool          { return false }
 
 func (inlineWriter) awaitResponse(context.Context, *operation) (operationResponse, error) {
 	return operationResponse{}, errRunEnded

@@ -23,6 +23,8 @@ type jobStore interface {
 
 	// wouldRetry reports whether the job would be retried if this step error failed it now.
 	wouldRetry(ctx context.Context, err error) bool
+	// isStopping reports whether the job should leave its steps with MaxAttempts to another worker.
+	isStopping() bool
 	// startStep records how often this run has started a step, including the start that is about
 	// to happen. It returns startOK, startLast or startNone, unless it aborts the run.
 	startStep(tx *jobTransaction, name string, starts, maxAttempts int) (status string, err error)
@@ -65,5 +67,6 @@ type childJobs struct {
 	name, queue string
 	count       int
 	payload     func(i int) (json.RawMessage, error)
+	validate    func() error // checks the options, as serialize does
 	serialize   func(ctx context.Context, send func(jobs []byte) error) error
 }

@@ -9,6 +9,10 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
+var errWaitInTransaction = errors.New("jobq: a transactional handler cannot wait, because its " +
+	"writes would commit now and again when the job resumes. Use a regular handler, and make the " +
+	"writes in a transactional child job")
+
 // jobTransaction is the transaction in which a job's steps and waits are stored. A connection can't
 // be used concurrently, so the statements of parallel steps take turns.
 type jobTransaction struct {
@@ -48,15 +52,23 @@ type scanFunc func(targets ...any) error
 
 func (f scanFunc) Scan(targets ...any) error { return f(targets...) }
 
-// enterTransaction directs the job's steps and waits to tx. It fails if the job was aborted while
+// enterTransaction directs the job's steps to tx. It fails if the job was aborted while
 // it waited for a pool connection. The caller must hold mu.
 func (j *Job) enterTransaction(tx *jobTransaction) error {
 	if err := j.errIfStopped(); err != nil {
 		return err
 	}
 	j.tx.Store(tx)
-	j.names.Store(nil) // any steps and waits from a previous try were rolled back
+	j.names.Store(nil) // any steps from a previous try were rolled back
 	j.begin()
+	return nil
+}
+
+// checkNotTransactional must be called before a wait for signals or child jobs.
+func (j *Job) checkNotTransactional() error {
+	if tx := j.tx.Load(); tx != nil && tx.isHandlers {
+		return j.failFatally(errWaitInTransaction)
+	}
 	return nil
 }
 
@@ -68,7 +80,7 @@ func (j *Job) transactionOutcome(err error) (RunOutcome, error) {
 		return "", errors.New(
 			"a transactional handler ignored ErrSuspended: return that error instead")
 	case j.state == runSuspending && isRunEnded(err):
-		return j.outcome, nil // commit the handler's writes so far
+		return j.outcome, nil // ContinueAsNew commits this round's writes
 	case err != nil || stopped != nil:
 		return "", cmp.Or(err, stopped)
 	}

@@ -19,6 +19,7 @@ type jobWriter interface {
 	send(job *jobRun, o *operation)
 	awaitResponse(ctx context.Context, o *operation) (operationResponse, error)
 	onLeaseLost(job *jobRun)
+	isStopping() bool
 
 	onUpdateBuffered(job *jobRun)
 	sendUpdates(job *jobRun, withProgress bool)
@@ -53,6 +54,8 @@ func (r *jobRunner) onLeaseLost(job *jobRun) {
 		r.leases.onLeaseLost(job)
 	}
 }
+
+func (r *jobRunner) isStopping() bool { return r.state.stopping }
 
 func (r *jobRunner) onUpdateBuffered(job *jobRun) { r.results.scheduleFlush(job) }
 

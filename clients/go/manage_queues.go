@@ -254,8 +254,8 @@ func PurgeQueue(ctx context.Context, db DB, queue string, options ...PurgeOption
 // RetryDeadJobs retries a queue's dead jobs with a fresh set of attempts.
 //
 // Jobs keep their IDs and failure history. Jobs that are locked, or whose unique key is in use, are
-// skipped: see the SQL function jobq.redrive. The options are [JobIDs], [ErrorKind], [KeepSteps]
-// and [Limit].
+// skipped: see the SQL function jobq.redrive. So are jobs that died over 30 days ago, unless you
+// pass their IDs. The options are [JobIDs], [ErrorKind], [KeepSteps] and [Limit].
 //
 // It returns the number of jobs retried.
 func RetryDeadJobs(

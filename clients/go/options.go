@@ -55,18 +55,18 @@ func MaxDelay(d time.Duration) EnqueueOption {
 
 // OnConflict sets what happens if a job's unique key is taken, or if a schedule or queue already
 // exists. The default is [ConflictKeep] for jobs, [ConflictError] for batches, and
-// [ConflictReplace] for schedules and queues.
+// [ConflictReplace] for schedules and queues. A key from [Definition.WithUniqueKey] has no default.
 func OnConflict(policy ConflictPolicy) JobOrQueueOption {
 	return setArg("on_conflict", "text", string(policy))
 }
 
 // MaxAttempts sets the maximum number of attempts, including the first. Completing a workflow step
-// resets the count. A job defaults to its queue's setting, which is 25 unless changed. A
-// [Step] has no limit of its own by default.
+// resets the count. A job defaults to its handler's definition, and then to its queue's setting,
+// which is 25 unless changed. A [Step] has no limit of its own by default.
 func MaxAttempts(n int) MaxAttemptsOption { return setArg("max_attempts", "int", fmt.Sprint(n)) }
 
 // Timeout sets the time limit for each attempt, after which the attempt fails. A job defaults to
-// its queue's setting, which is no limit unless changed.
+// its handler's definition, and then to its queue's setting, which is no limit unless changed.
 func Timeout(d time.Duration) JobOrQueueOption {
 	return setArg("timeout", "interval", formatInterval(d))
 }

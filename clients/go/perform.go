@@ -87,8 +87,9 @@ func Perform[T any](
 func performRaw(
 	ctx context.Context, w *Worker, queue, name string, payload []byte, p performConfig,
 ) (result []byte, err error) {
-	if !w.runner.handlers.has(queue, name) {
-		return nil, noHandlerError(name)
+	h, err := w.runner.handlers.require(queue, name)
+	if err != nil {
+		return nil, err
 	}
 	job := &Job{
 		Queue: queue, Name: name, Round: p.earlierRounds + 1, Attempt: 1, MaxAttempts: 1,
@@ -96,7 +97,6 @@ func performRaw(
 		payload: pgjson.AsStored(payload), isChild: p.isChild, logger: w.config.log,
 		lifecycle: lifecycle{mu: &sync.Mutex{}, ctx: ctx, attemptLimit: 1},
 	}
-	h := w.runner.handlers.forJob(job)
 	store := &testStore{job: job, worker: w, signals: p.signals, definition: h.definition}
 	job.store = store
 	job.attemptsUsed.Store(1)
@@ -127,6 +127,10 @@ func performRaw(
 	return result, err
 }
 
-func noHandlerError(name string) error {
-	return errors.New("jobq: the worker has no handler for jobs named " + name)
+// require is like find, but returns an error if there is no handler.
+func (h handlerRegistry) require(queue, name string) (*handler, error) {
+	if entry := h.find(queue, name); entry != nil {
+		return entry, nil
+	}
+	return nil, errors.New("jobq: the worker has " + h.describeMissing(&Job{Queue: queue, Name: name}))
 }

@@ -116,14 +116,10 @@ func (ps *poolMonitor) handleClosed(job *Job, err error) error {
 func (ps *poolMonitor) checkSizes() {
 	names, concurrency := ps.slots.list()
 	for _, p := range ps.all {
-		// If the worker doesn't serve a handler's own queue, that handler is matched by job name
-		// and may receive jobs from any queue.
-		usedByAnyQueue := slices.ContainsFunc(p.queues,
-			func(queue string) bool { return !ps.slots.hasQueue(queue) })
 		slots := 0
 		for i, name := range names {
-			usesPool := func(queue string) bool { return matchesQueue(name, queue) }
-			if usedByAnyQueue || slices.ContainsFunc(p.queues, usesPool) {
+			usesPool := func(queue string) bool { return queuesOverlap(name, queue) }
+			if slices.ContainsFunc(p.queues, usesPool) {
 				slots += concurrency[i]
 			}
 		}

@@ -260,8 +260,7 @@ func (r *jobRunner) prepareOutcome(job *jobRun, result []byte, err error) {
 		if !r.unhandledNames[job.Name] && len(r.unhandledNames) < maxUnhandledNames {
 			r.unhandledNames[job.Name] = true
 			job.log(r.log.Warn,
-				`was released for other workers: no handler for jobs named "`+job.Name+
-					`". Check the job name, or register a handler with Handle`)
+				"was released for other workers: "+r.handlers.describeMissing(&job.Job))
 		}
 	default:
 		op.text = job.failureText(err)

@@ -123,6 +123,12 @@ func (j *jobRun) executeIn(ctx context.Context, db DB, withProgress bool, query 
 	return resp, err
 }
 
+func (s serverStore) isStopping() bool {
+	s.run.mu.Lock()
+	defer s.run.mu.Unlock()
+	return s.run.writer.isStopping()
+}
+
 func (s serverStore) startStep(
 	tx *jobTransaction, name string, starts, maxAttempts int,
 ) (string, error) {

@@ -96,11 +96,12 @@ func (s *slotManager) concurrency() Queues {
 	return queues
 }
 
-// hasQueue reports whether the worker claims jobs from this queue.
+// hasQueue reports whether the worker claims jobs from this queue, or from any queue that matches
+// this pattern.
 func (s *slotManager) hasQueue(queue string) bool {
 	names, _ := s.list()
 	return slices.ContainsFunc(names,
-		func(pattern string) bool { return matchesQueue(pattern, queue) })
+		func(pattern string) bool { return queuesOverlap(pattern, queue) })
 }
 
 // queueSlots tracks the slots for one queue or pattern, and the claimed jobs waiting for them.

@@ -34,13 +34,19 @@ func stepMaxAttempts(options []StepOption) (int, error) {
 // checkOutsideLimitedStep must be called before a wait or child job. Each replay would use a start
 // of the step around it.
 func (j *Job) checkOutsideLimitedStep(ctx context.Context) error {
-	for step := j.scope(ctx); step != nil; step = step.parent {
-		if step.hasOwnAttempts {
-			return j.failFatally(fmt.Errorf("jobq: step %q has MaxAttempts, so it cannot wait, "+
-				"start child jobs or continue as new: do that outside the step", step.name))
-		}
+	if step := j.scope(ctx).limitedStep(); step != nil {
+		return j.failFatally(fmt.Errorf("jobq: step %q has MaxAttempts, so it cannot wait, "+
+			"start child jobs or continue as new: do that outside the step", step.name))
 	}
 	return nil
+}
+
+// limitedStep returns the innermost step with MaxAttempts that is or encloses s, or nil.
+func (s *stepScope) limitedStep() *stepScope {
+	for s != nil && !s.hasOwnAttempts {
+		s = s.parent
+	}
+	return s
 }
 
 // stepAttempts counts the starts that one step has made in this run. Calls of a step cannot
@@ -65,6 +71,10 @@ func (a *stepAttempts) start(ctx context.Context, tx *jobTransaction) (status st
 		return "", j.failFatally(fmt.Errorf("jobq: step %q cannot have MaxAttempts in a "+
 			"transactional handler, because a failure would roll back its count: remove the "+
 			"option, or use a regular handler", a.name))
+	}
+	// If an enclosing step has used a start, stopping would waste it.
+	if j.store.isStopping() && j.scope(ctx).parent.limitedStep() == nil {
+		return "", j.stopBeforeStep(ctx)
 	}
 	j.scope(ctx).hasOwnAttempts = true
 	if status, err = j.store.startStep(tx, a.name, a.starts+1, a.limit); err != nil {

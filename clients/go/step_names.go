@@ -22,7 +22,9 @@ type usedNames struct {
 	attempts sync.Map // maps the name of a step with MaxAttempts to its *stepAttempts
 	failures finalFailures
 
-	checkpoints atomic.Int64 // how many this run has saved
+	checkpoints     atomic.Int64 // how many this run has saved
+	resumed         atomic.Bool  // this run has read the checkpoint before saving one
+	checkpointMoved atomic.Bool  // and has then saved a different one
 
 	// Only the job's open wait uses these fields.
 	checkpointsAt map[string]int64 // the value of checkpoints when each name last returned
@@ -111,6 +113,17 @@ func (j *Job) checkWaitName(used *usedNames, name string, signals []string) erro
 		"replay would receive the earlier signals again: put the cursor in the name, as in "+
 		"job.SuspendAny(ctx, fmt.Sprint(%q, cursor), %#v, timeout, &value)",
 		name, name[strings.LastIndexByte(name, '/')+1:]+" ", signals))
+}
+
+// checkWaitReplay rejects the replay of a finished wait by a run that has moved on from its
+// checkpoint. The wait probably belongs to a later round of a loop, and would get an old signal.
+func (j *Job) checkWaitReplay(used *usedNames, wait string) error {
+	if !used.checkpointMoved.Load() {
+		return nil
+	}
+	return j.failFatally(fmt.Errorf("jobq: wait %q already finished in an earlier run, and the "+
+		"checkpoint has changed since. If this is a new wait, put the cursor in its name. If it "+
+		"follows a loop that saves checkpoints, put that loop inside a step", wait))
 }
 
 // useName takes a qualified name for a step or child call. It is a fatal mistake to use a name

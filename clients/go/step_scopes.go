@@ -27,10 +27,12 @@ type stepScope struct {
 
 	hasNestedCalls bool       // if so, only a replay can retry it without repeating them
 	hasOwnAttempts bool       // the step has MaxAttempts; set before its function is called
+	isHeld         bool       // it is or encloses a step that is in stopBeforeStep
 	retryPlan      *retryPlan // see wouldRetry
 }
 
 type openWait struct {
+	caller     *stepScope
 	isSent     bool // the job may already be suspended, so new steps must await the response
 	needsDelay bool // see waitDelay
 }
@@ -148,6 +150,27 @@ func (l *lifecycle) step(ctx context.Context, name string, work func(context.Con
 	}))
 }
 
+// stopBeforeStep aborts the run instead of starting the current step, and returns the step's error.
+// It first waits until the other steps have finished or are blocked too, so that none is cut short.
+func (l *lifecycle) stopBeforeStep(ctx context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for step := l.scope(ctx); step != nil; step = step.parent {
+		step.isHeld = true
+	}
+	isBusy := func(step *stepScope) bool {
+		// An open wait is blocked until the current step finishes, and so are the steps around it.
+		return !step.isHeld && (l.openWait == nil || !l.openWait.caller.isInside(step))
+	}
+	for l.errIfStopped() == nil && slices.ContainsFunc(l.runningSteps, isBusy) {
+		l.nextChange(l.ctx.Done())
+	}
+	if l.errIfStopped() == nil {
+		l.abort(AbortStop)
+	}
+	return l.errIfStopped()
+}
+
 // saveCheckpoint saves a checkpoint. Unlike starting a step, that is allowed until the run is over,
 // unless it could move past a failed step.
 func (l *lifecycle) saveCheckpoint(ctx context.Context, save func(context.Context) error) error {
@@ -236,7 +259,8 @@ func (l *lifecycle) startWait(ctx context.Context) (*openWait, error) {
 	for step := l.scope(ctx); step != nil; step = step.parent {
 		step.hasNestedCalls = true
 	}
-	l.openWait = &openWait{}
+	l.openWait = &openWait{caller: l.scope(ctx)}
+	l.notify()
 	return l.openWait, nil
 }
 

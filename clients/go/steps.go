@@ -17,7 +17,9 @@ import (
 //
 // MaxAttempts limits how often the step may start, counting starts that a crash or shutdown has
 // interrupted, but not those that snoozed. The job's own limit still applies. Using it in a
-// transactional handler, or around a wait or child job, marks the job dead.
+// transactional handler, or around a wait or child job, marks the job dead. A worker that is
+// shutting down does not start such a step. It lets the job's other steps finish, and then aborts
+// the handler and releases the job for another worker.
 //
 // Names must be unique within the job, so include an index in loops. They can have up to 230 bytes,
 // and must not start with "jobq.". A name that breaks these rules marks the job dead. Nested steps,
@@ -87,7 +89,7 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string, maxAt
 		failed.original = Discard(text + ". Check whether it took effect before you retry")
 		return result, failures.add(finalFailure{name, failed, failed.savedForm(), false})
 	}
-	if result, err = callStep(ctx, do); err != nil {
+	if result, err = callRecovering(ctx, do); err != nil {
 		if requested, _ := asOutcome(err); attempts != nil && requested.kind == RunSnoozed {
 			attempts.giveBack(tx)
 		}
@@ -121,8 +123,8 @@ func runStep[T any](ctx context.Context, job *Job, name, localName string, maxAt
 	return result, job.store.saveStep(tx, name, value)
 }
 
-// callStep calls a step function, converting a panic into an error.
-func callStep[T any](
+// callRecovering calls a step function or handler, converting a panic into an error.
+func callRecovering[T any](
 	ctx context.Context, do func(context.Context) (T, error),
 ) (result T, err error) {
 	defer func() {

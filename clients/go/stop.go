@@ -41,8 +41,9 @@ func (w *Worker) RunUntilSignal() error {
 // Stop starts a graceful shutdown and returns immediately.
 //
 // The worker stops claiming jobs and gives running handlers a grace period. It then aborts them,
-// and their jobs return to the queue without using an attempt. You can call Stop from any
-// goroutine, even before [Worker.Run]. Wait for Run to return before you exit.
+// and their jobs return to the queue without using an attempt. A job that reaches a [Step] with
+// [MaxAttempts] returns to the queue before that step. You can call Stop from any goroutine, even
+// before [Worker.Run]. Wait for Run to return before you exit.
 //
 // The optional grace argument overrides [StopAfter] and counts from this call, so Stop(0) aborts
 // handlers immediately. If you pass grace in several calls, the earliest deadline wins. A repeated

@@ -33,6 +33,7 @@ func (*testStore) saveCheckpoint(*jobTransaction, []byte) (bool, error) { return
 func (*testStore) joinChunk(any) (any, bool)                            { return nil, false }
 func (*testStore) onClosedPool(_ *poolMonitor, err error) error         { return err }
 func (*testStore) checkCanWait() error                                  { return nil }
+func (*testStore) isStopping() bool                                     { return false }
 func (*testStore) onConcurrentWaits()                                   {}
 func (*testStore) progress([]byte)                                      {}
 func (*testStore) log([]byte)                                           {}
@@ -108,8 +109,11 @@ func (s *testStore) awaitChildren(step, _ string) ([]Child, error) {
 func (s *testStore) runChildren(
 	ctx context.Context, _ string, jobs childJobs,
 ) (children []Child, err error) {
-	if !s.worker.runner.handlers.has(jobs.queue, jobs.name) {
-		return nil, noHandlerError(jobs.name)
+	if err := jobs.validate(); err != nil {
+		return nil, err
+	}
+	if _, err := s.worker.runner.handlers.require(jobs.queue, jobs.name); err != nil {
+		return nil, err
 	}
 	asChild := performConfig{signals: s.signals, isChild: true}
 	for i := range jobs.count {
@@ -134,7 +138,6 @@ func (*testStore) runTransaction(_ *txPool, tries func() (any, error)) (any, err
 }
 
 func (s *testStore) enterTransaction(tx *jobTransaction) error {
-	s.readSignals.Clear()
 	s.job.mu.Lock()
 	defer s.job.mu.Unlock()
 	s.nextPayload = nil

@@ -17,6 +17,7 @@ import (
 type handlerTx struct {
 	pgx.Tx
 	shared *jobTransaction
+	job    *Job
 }
 
 func (handlerTx) Commit(context.Context) error { return errCommitInHandler }
@@ -28,6 +29,10 @@ func (h handlerTx) Exec(
 		tag, err = h.Tx.Exec(ctx, query, args...)
 		return err
 	})
+	// txHasEnded would miss this if the handler begins another transaction, or is aborted.
+	if err == nil && tag.String() == "COMMIT" {
+		err = h.job.failFatally(errTxEnded)
+	}
 	return tag, err
 }
 
@@ -57,7 +62,6 @@ func (s serverStore) enterTransaction(tx *jobTransaction) error {
 		return err
 	}
 	j.startedInTx, j.finishingInTx = true, false
-	j.finishedWaits.Store(nil)
 	return nil
 }
 

@@ -12,8 +12,7 @@ import (
 //
 // If no signal has arrived, Suspend returns [ErrSuspended], which the handler must return
 // immediately. When the signal arrives, the handler runs again from the top, so put earlier side
-// effects in steps. This includes a transactional handler's writes, because suspending commits its
-// transaction.
+// effects in steps. A transactional handler cannot wait: the call marks its job dead.
 //
 // Each call consumes one signal. A job can wait for only one thing at a time, so a second wait from
 // another goroutine marks it dead. By default, later jobs in the same FIFO group wait too.
@@ -21,9 +20,8 @@ import (
 // Suspend first waits for any steps that are running in other goroutines. So inside a step, pass it
 // the step's context, or it would wait for that step as well.
 //
-// After [Job.SaveCheckpoint], waiting again under a name that this run has already used marks the
-// job dead, because a replay would receive the earlier signals again. In such a loop, use
-// [Job.SuspendAny] and put the cursor in the wait's name.
+// A loop that resumes from a checkpoint must use [Job.SuspendAny], and put the cursor in the wait's
+// name. Otherwise it would receive an earlier signal again, so the job is marked dead.
 //
 // The timeout can be [Forever] or [NoWait]. A negative timeout has already expired, and 0 is an
 // error, because it could mean either.
@@ -66,13 +64,20 @@ func (j *Job) suspend(
 	}
 	used, wait := j.usedNames(), ""
 	find := func() (found bool, err error) {
+		if err := j.checkNotTransactional(); err != nil {
+			return false, err
+		}
 		if err := j.checkWaitName(used, name, names); err != nil {
 			return false, err
 		}
 		wait = used.nextWaitName(name)
-		j.onReached(`wait "` + wait + `"`)
+		// The wait that woke the job counts as finished, although the server has yet to record that.
+		wokeJob := j.onReached(`wait "` + wait + `"`)
 		if result, found, err = j.store.findWait(wait); found {
 			used.recordWait(name, wait)
+		}
+		if err == nil && (found || wokeJob) {
+			err = j.checkWaitReplay(used, wait)
 		}
 		return found, err
 	}
@@ -113,11 +118,11 @@ func (j *Job) checkedWait(ctx context.Context, find func() (bool, error), send f
 	return j.guard(err)
 }
 
-// onReached records that the handler has reached a wait, described as in jobq._dequeue_any.
-func (j *Job) onReached(wait string) {
-	if unreached := j.unreachedWait.Load(); unreached != nil && *unreached == wait {
-		j.unreachedWait.Store(nil)
-	}
+// onReached records that the handler has reached a wait, described as in jobq._dequeue_any. It
+// reports whether that wait woke the job.
+func (j *Job) onReached(wait string) bool {
+	unreached := j.unreachedWait.Load()
+	return unreached != nil && *unreached == wait && j.unreachedWait.CompareAndSwap(unreached, nil)
 }
 
 // warnIfWaitSkipped must be called once the handler has succeeded or continues as new. A skipped

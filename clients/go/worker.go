@@ -74,7 +74,7 @@ func buildWorker(s *workerConfig) *Worker {
 	w.runner = &jobRunner{
 		workerConfig: s, mu: mu, state: w.state, wakeup: w.wakeup, slots: w.slots,
 		leases: w.leases, limits: limits, results: w.results,
-		handlers:       newHandlerRegistry(),
+		handlers:       handlerRegistry{},
 		bulkHandlers:   map[*handler]*bulkHandler{},
 		unhandledNames: map[string]bool{},
 		idleGoroutines: make(chan *queueSlots),
@@ -124,6 +124,7 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 	}
 	defer context.AfterFunc(ctx, onCancel)()
 	w.runner.baseCtx = context.WithoutCancel(ctx)
+	w.claimer.handlerLimits = w.runner.handlers.encodeLimits()
 	w.pools.checkSizes()
 	connected := make(chan error, 1)
 	go func() { connected <- w.claimer.connect() }()

@@ -41,6 +41,9 @@ func matchesQueue(pattern, name string) bool {
 	return name == pattern || isPattern && strings.HasPrefix(name, prefix)
 }
 
+// queuesOverlap reports whether some queue matches both of these names or patterns.
+func queuesOverlap(a, b string) bool { return matchesQueue(a, b) || matchesQueue(b, a) }
+
 // SetQueues replaces the worker's queues and their concurrency, even while it is running.
 //
 // Running jobs finish, and count against the new concurrency. With no queues, the worker idles. You

@@ -232,7 +232,7 @@ func TestAbortedHandlerSeesAbortReason(t *testing.T) {
 	_, _ = kind.Enqueue(ctx, pool, 60000, jobq.Timeout(2*time.Second), jobq.MaxAttempts(1))
 	said.expect(t, "started", "timeout")
 	until(t, "the timeout to be logged",
-		func() bool { return log.has("s. If the job needs longer, increase the timeout") })
+		func() bool { return log.has("s. If the job needs longer, increase the job's timeout") })
 	untilValue(t, "dead 1 timed out", "SELECT concat_ws(' ', state, attempt, left(last_error, 9)) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
 
 	_, _ = kind.Enqueue(ctx, pool, 60000)

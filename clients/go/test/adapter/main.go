@@ -312,6 +312,12 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 			return nil, actOn(ctx, job, tx, action, new(any))
 		})
 		return err
+	case "sequence":
+		for _, action := range list {
+			if err := actOn(ctx, job, tx, action, result); err != nil {
+				return err
+			}
+		}
 	case "after":
 		time.Sleep(time.Duration(convert[int](list[0])) * time.Millisecond)
 		return actOn(ctx, job, tx, list[1], result)
@@ -639,26 +645,35 @@ func startWorker(c command) error {
 		worker = jobq.NewWorker(url, c.Queues, list...)
 	}
 	plain := func(ctx context.Context, p payload, job *jobq.Job) (any, error) { return play(ctx, p, job, nil) }
-	jobq.Handle(worker, define[payload]("do", ""), plain)
-	jobq.Handle(worker, jobq.Define[payload]("strict", ""), plain)
+	jobq.Handle(worker, define[payload]("do", "*"), plain)
+	jobq.Handle(worker, jobq.Define[payload]("strict", "*"), plain)
 	declared, _ := c.Options["declare"].([]any)
-	for _, pair := range declared {
-		name, queue := pair.([]any)[0].(string), pair.([]any)[1].(string)
+	for _, entry := range convert[[][]any](declared) {
+		name, queue := entry[0].(string), entry[1].(string)
+		if len(entry) > 2 {
+			limits := entry[2].(object)
+			if ms, ok := limits["timeout"]; ok {
+				limits["timeout"] = object{"ms": ms}
+			}
+			kind := jobq.Define[payload](name, queue, options[jobq.EnqueueOption](limits)...)
+			jobq.Handle(worker, kind, plain)
+			continue
+		}
 		jobq.Handle(worker, jobq.Define[payload](name, queue),
 			func(context.Context, payload, *jobq.Job) (any, error) { return queue, nil })
 	}
 	if name, ok := c.Options["also"].(string); ok {
-		jobq.Handle(worker, jobq.Define[payload](name, ""), plain)
+		jobq.Handle(worker, jobq.Define[payload](name, "*"), plain)
 	}
 	if chunk, ok := c.Options["chunk"].([]any); ok {
 		size, wait := int(chunk[0].(float64)), time.Duration(chunk[1].(float64))*time.Millisecond
 		jobq.HandleMany(worker, define[payload]("many", "q"), size, wait, playChunk)
 	}
-	jobq.HandleTx(worker, define[payload]("tx", ""), pool, play)
+	jobq.HandleTx(worker, define[payload]("tx", "*"), pool, play)
 	refuse := func(context.Context, func(pgx.Tx, jobq.DB) error) error {
 		return errors.New("no such tenant")
 	}
-	jobq.HandleIn(worker, define[payload]("refused", ""), refuse, play)
+	jobq.HandleIn(worker, define[payload]("refused", "*"), refuse, play)
 	if port, ok := c.Options["health"].(float64); ok {
 		go func() { must(http.ListenAndServe(fmt.Sprintf("127.0.0.1:%d", int(port)), worker)) }()
 	}

@@ -146,14 +146,29 @@ func (p program) step(
 }
 
 type effectOptions struct {
-	MS, Fail, Tries, Limit int
-	Discard, Hold          bool
+	MS, Fail, Tries, Limit         int
+	Abortable, Discard, Lost, Hold bool
 }
 
 func (p program) effect(ctx context.Context, value raw, label string, o effectOptions) (raw, error) {
 	name := label + p.suffix
+	record := func(ctx context.Context) (err error) {
+		if p.tx != nil {
+			_, err = p.tx.Exec(context.WithoutCancel(ctx),
+				"INSERT INTO effect VALUES ($1, $2::text::json)", name, string(value))
+		} else {
+			tell(object{"event": "effect", "name": name, "value": value, "key": p.job.IdempotencyKey()})
+		}
+		return err
+	}
 	work := func(ctx context.Context) (_ raw, err error) {
-		time.Sleep(time.Duration(o.MS) * time.Millisecond)
+		sleep := map[bool]string{true: "sleep", false: "deaf"}[o.Abortable]
+		if err = act(ctx, p.job, nil, sleep, convert[raw](o.MS), nil); err == nil && o.Lost {
+			err = record(ctx)
+		}
+		if err != nil {
+			return nil, err
+		}
 		for n := range o.Fail {
 			if !once(fmt.Sprint("failed-", name, "-", n)) {
 				continue
@@ -170,11 +185,8 @@ func (p program) effect(ctx context.Context, value raw, label string, o effectOp
 			time.Sleep(20 * time.Millisecond) // for steps that were just about to start
 			p.aborted.Store(true)
 		}
-		if p.tx != nil {
-			_, err = p.tx.Exec(context.WithoutCancel(ctx),
-				"INSERT INTO effect VALUES ($1, $2::text::json)", name, string(value))
-		} else {
-			tell(object{"event": "effect", "name": name, "value": value})
+		if !o.Lost {
+			err = record(ctx)
 		}
 		return fmt.Appendf(nil, `{"name": %q, "id": 1}`, name), err
 	}
