@@ -8,7 +8,7 @@ import type { Definition } from './job/definition';
 import type { TransactionSource } from './job/handlers';
 import type { JobMiddleware } from './job/middleware';
 import { groupQueuesByPool, type PoolUsage } from './worker/pools';
-import { matchesQueue } from './worker/slots';
+import { overlaps, queuesOf } from './worker/slots';
 import { Worker } from './worker/worker';
 import type { WorkerOptions } from './worker/worker-options';
 
@@ -140,7 +140,7 @@ function withDefaultSlots(queues: QueueArgument[], calls: HandleCall[]): Record<
 	const slots = new Map(queues);
 	const uses = calls.flatMap(([, job, { tx } = {}]) =>
 		[...slots.keys()]
-			.filter((name) => matchesQueue(name, job.queue))
+			.filter((name) => overlaps(name, job.queue))
 			.map((name): PoolUsage<string> => [tx, name]),
 	);
 	const pools = groupQueuesByPool(uses);
@@ -185,7 +185,7 @@ async function main() {
 	const queueArgs = values.queue?.map(parseQueue);
 	const { aroundJob, calls } = await loadModules(positionals);
 	const queues = withDefaultSlots(
-		queueArgs ?? calls.map(([, job]) => [job.queue, undefined]),
+		queueArgs ?? queuesOf(calls.map(([, job]) => job)).map((name) => [name, undefined]),
 		calls,
 	);
 	const worker = new Worker(process.env.DATABASE_URL, { queues, aroundJob, ...options });

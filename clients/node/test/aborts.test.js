@@ -73,3 +73,31 @@ test("an abort ends the wait for a transaction's steps, which then write nothing
 	const jobs = await sql('SELECT payload FROM jobq.jobs WHERE queue = $1', [job.queue]);
 	assert.deepEqual(jobs, [{ payload: {} }]);
 });
+
+test('a chunk is handed over before a limited step, without cutting another short', async (t) => {
+	const job = defineJob('post', { queue: await queue(t), maxAttempts: 1 });
+	const ids = await job.enqueueMany(db, ['running', 'held']);
+	const worker = new Worker(url, { queues: { [job.queue]: 1 }, logger: quiet });
+	const started = [];
+	const isHeld = Promise.withResolvers();
+	const isRunning = Promise.withResolvers();
+	worker.handleMany(job, { size: 2, wait: 60000 }, async (_, [first, second]) => {
+		const post = (each, work) =>
+			each.step('post', () => started.push(each.payload) && work(), { maxAttempts: 1 });
+		const running = post(first, async () => {
+			isRunning.resolve();
+			await isHeld.promise;
+			await sql('SELECT');
+			second.signal.throwIfAborted();
+		});
+		await isRunning.promise;
+		worker.stop();
+		isHeld.resolve();
+		await Promise.all([running, post(second, () => {})]);
+	});
+	await worker.run();
+	assert.deepEqual(started, ['running']);
+	await untilJobs(ids, 'ready');
+	const steps = "SELECT job_id FROM jobq.steps WHERE name = 'post' AND job_id = ANY ($1)";
+	assert.deepEqual(await sql(steps, [ids]), [{ job_id: ids[0] }]);
+});

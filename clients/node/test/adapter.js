@@ -201,6 +201,9 @@ const actions = {
 		context.result = 'x'.repeat(length);
 	},
 	parallel: (list, context) => Promise.all(list.map((action) => act(action, context))),
+	sequence: async (list, context) => {
+		for (const action of list) await act(action, context);
+	},
 	after: ([ms, action], context) => sleep(ms).then(() => act(action, context)),
 	program: async ([body, suffix], context) => {
 		context.result = await programs.runProgram(body, suffix, context.job, context.tx);
@@ -449,19 +452,20 @@ const commands = {
 			...middleware.worker,
 			...given,
 		});
-		if (also) worker.handle(define(also, { queue: 'any' }), handler);
-		for (const [name, queue] of declare) {
-			worker.handle(jobq.defineJob(name, { queue }), () => queue);
-		}
+		if (also) worker.handle(define(also, { queue: '*' }), handler);
 		if (chunk) {
 			const [size, wait] = chunk;
 			worker.handleMany(define('many', { queue: 'q' }), { size, wait }, handleChunk);
 		}
 		const apart = processes && jobq.inSubprocess(module.filename);
-		worker.handle(define('do', { queue: 'any' }), apart || handler);
-		worker.handle(define('tx', { queue: 'any' }), { tx: pool }, handler);
-		worker.handle(define('refused', { queue: 'any' }), { tx: refuse }, handler);
-		worker.handle(define('strict', { queue: 'any', parse: strict }), handler);
+		for (const [name, queue, limits] of declare) {
+			const definition = jobq.defineJob(name, { queue, ...camel(limits) });
+			worker.handle(definition, limits ? apart || handler : () => queue);
+		}
+		worker.handle(define('do', { queue: '*' }), apart || handler);
+		worker.handle(define('tx', { queue: '*' }), { tx: pool }, handler);
+		worker.handle(define('refused', { queue: '*' }), { tx: refuse }, handler);
+		worker.handle(define('strict', { queue: '*', parse: strict }), handler);
 		if (embedded) process.on('SIGTERM', () => worker.stop());
 		const running = mark.run('start', () => worker[embedded ? 'run' : 'runUntilSignal']());
 		worker.done = running.then(() => tell({ event: 'exit', healthy: worker.health().healthy }));

@@ -23,8 +23,8 @@ test('perform() passes in an initial checkpoint and reports saved checkpoints', 
 	});
 	const saved = [];
 	const options = { checkpoint: 5, onCheckpoint: (value) => saved.push(value) };
-	assert.equal(await resume.perform(2, options), '1970-01-01T00:00:00.007Z');
-	assert.deepEqual(saved, ['1970-01-01T00:00:00.007Z']);
+	assert.deepEqual(await resume.perform(2, options), new Date(7));
+	assert.deepEqual(saved, [new Date(7)]);
 });
 
 for (const transactional of [false, true]) {
@@ -33,16 +33,19 @@ for (const transactional of [false, true]) {
 		const tx = new Pool({ connectionString: url });
 		t.after(() => tx.end());
 		const seen = [];
-		const definition = handled(await queue(t), transactional ? { tx } : {}, async (_, job) => {
-			job.log('the first save has to wait for this line');
-			if (job.checkpoint === undefined)
-				await Promise.all([2, 1, 0].map((value) => job.saveCheckpoint(value)));
-			seen.push(job.checkpoint);
-			await job.suspend('go');
-		});
-		const id = await definition.enqueue(db, {});
-		await runAll(url, [definition]);
-		await sql("SELECT jobq.signal($1, 'go')", [id]);
+		const definition = handled(
+			await queue(t),
+			transactional ? { tx } : {},
+			async (_, job, client) => {
+				job.log('the first save has to wait for this line');
+				if (job.checkpoint === undefined)
+					await Promise.all([2, 1, 0].map((value) => job.saveCheckpoint(value)));
+				seen.push(job.checkpoint);
+				const read = 'SELECT result FROM jobq.steps WHERE job_id = $1';
+				seen.push((await (client ?? tx).query(read, [job.id])).rows[0].result);
+			},
+		);
+		await definition.enqueue(db, {});
 		await runAll(url, [definition]);
 		assert.deepEqual(seen, [0, 0]);
 	});
@@ -65,4 +68,50 @@ test('a transaction that is retried after a conflict sees the committed checkpoi
 	);
 	await runAll(url, [definition]);
 	assert.deepEqual(seen, [4, 4]);
+});
+
+// Each workflow calls pay() once per part, and needs one approval between two parts.
+const payouts = {
+	async 'pays, saves and waits'(job, pay) {
+		for (let part = job.checkpoint ?? 0; part < 3; part++) {
+			pay();
+			await job.saveCheckpoint(part + 1);
+			await job.suspend('approved');
+		}
+	},
+	async 'saves inside a step'(job, pay) {
+		for (let part = job.checkpoint ?? 0; part < 3; part++) {
+			await job.step(`pay ${part}`, () => job.saveCheckpoint(pay()));
+			await job.suspend('approved');
+		}
+	},
+	'runs inside one step': (job, pay) =>
+		job.step('all', () => payouts['pays, saves and waits'](job, pay)),
+};
+
+for (const [kind, workflow] of Object.entries(payouts)) {
+	test(`a loop that ${kind} cannot count one approval twice`, async (t) => {
+		let paid = 0;
+		const definition = handled(await queue(t), (_, job) => workflow(job, () => ++paid));
+		const id = await definition.enqueue(db, {});
+		await runAll(url, [definition]);
+		await sql("SELECT jobq.signal($1, 'approved')", [id]);
+		await assert.rejects(runAll(url, [definition]), /approved" already finished in an earlier/);
+		assert.equal(paid, 2);
+	});
+}
+
+test('a suspended job survives the deploy that moves its loop into a step', async (t) => {
+	let isDeployed = false;
+	const definition = handled(await queue(t), async (_, job) => {
+		const poll = () => job.saveCheckpoint((job.checkpoint ?? 0) + 1);
+		await (isDeployed ? job.step('poll', poll) : poll());
+		return job.suspend('approved');
+	});
+	const id = await definition.enqueue(db, {});
+	await runAll(url, [definition]);
+	isDeployed = true;
+	await sql("SELECT jobq.signal($1, 'approved')", [id]);
+	await runAll(url, [definition]);
+	assert.deepEqual(await sql('SELECT result FROM jobq.job($1)', [id]), [{ result: true }]);
 });

@@ -124,7 +124,7 @@ test('a job cannot start a line in the default log', async (t) => {
 });
 
 test("an invalid option's error does not show the payload", async () => {
-	const job = jobq.defineJob('job', { queue: 'q', uniqueKey: (payload) => payload.user });
+	const job = jobq.defineJob('job', { queue: 'q', groupKey: (payload) => payload.user });
 	for (const user of [{ password: 'secret' }, ['secret']]) {
 		await assert.rejects(job.enqueue(pool, { user }), ({ message }) => !/secret/.test(message));
 	}

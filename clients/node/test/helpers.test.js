@@ -47,24 +47,65 @@ test('perform() runs a handler without a database', async () => {
 		{ tx: () => {} },
 		async ({ name }, me, tx) => {
 			if (me.attempt === 1) throw new Snooze('1 min');
-			tx.push(
-				await me.step('count', () => 5),
-				await me.suspend('paid'),
-				await me.suspend('never'),
-			);
+			tx.push(await me.step('count', () => 5));
 			return `hello ${name}`;
 		},
 	);
 	await assert.rejects(job.perform({ name: 7 }), Snooze);
 	const tx = [];
 	assert.equal(
-		await job.perform(
-			{ name: 7 },
-			{ attempt: 2, steps: { count: 6 }, signals: { paid: 'yes' }, tx },
-		),
+		await job.perform({ name: 7 }, { attempt: 2, steps: { count: 6 }, tx }),
 		'hello 7',
 	);
-	assert.deepEqual(tx, [6, 'yes', null]);
+	assert.deepEqual(tx, [6]);
+});
+
+test('perform() delivers signals, and refuses null', async () => {
+	const job = defineJob('wait', { queue: 'q' });
+	new Worker(url, { queues: {} }).handle(job, (_, me) => me.suspend('paid'));
+	assert.equal(await job.perform({}, { signals: { paid: 'yes' } }), 'yes');
+	assert.equal(await job.perform({}, { signals: { paid: undefined } }), true);
+	assert.equal(await job.perform({}), null);
+	await assert.rejects(job.perform({}, { signals: { paid: null } }), /cannot be null/);
+});
+
+test('the test helpers refuse every kind of wait in a transactional handler', async (t) => {
+	const pool = new Pool({ connectionString: url });
+	t.after(() => pool.end());
+	const name = await queue(t);
+	const [parent, child] = ['parent', 'child'].map((job) => defineJob(job, { queue: name }));
+	const waits = [
+		(job) => job.suspend('paid'),
+		(job) => job.run('one', child, 1),
+		(job) => job.runMany('none', child, []),
+		async (job) => (await job.start('one', child, 1)).result(),
+	];
+	new Worker(url, { queues: {} })
+		.handle(parent, { tx: pool }, (i, job) => waits[i](job).catch(() => {}))
+		.handle(child, () => {});
+	const client = await pool.connect();
+	try {
+		await client.query('BEGIN');
+		for (const i of waits.keys()) {
+			await assert.rejects(parent.perform(i, { signals: { paid: 1 } }), /cannot wait/);
+			await parent.enqueue(client, i);
+			await assert.rejects(runAll(client, [parent, child]), /cannot wait/);
+		}
+	} finally {
+		client.release(true);
+	}
+});
+
+test("runAll() accepts a pattern's definition next to that of a matching queue", async (t) => {
+	const [first, second] = [await queue(t), await queue(t)];
+	const define = (name) => defineJob('send', { queue: name });
+	const handled = [define('queue *'), define(first)];
+	const worker = new Worker(url, { queues: {} });
+	for (const job of handled) worker.handle(job, () => job.queue);
+	const ids = [await define(first).enqueue(db, {}), await define(second).enqueue(db, {})];
+	await runAll(url, handled);
+	const results = await Promise.all(ids.map(async (id) => (await getJob(db, id)).result));
+	assert.deepEqual(results, [first, 'queue *']);
 });
 
 test('perform() round-trips step results through JSON, like a worker', async () => {
@@ -73,7 +114,7 @@ test('perform() round-trips step results through JSON, like a worker', async () 
 	new Worker(url, { queues: { q: 1 } }).handle(job, (make, me) =>
 		me.step('part', { date: () => ({ at: new Date(0) }), none: () => {}, big }[make]),
 	);
-	assert.deepEqual(await job.perform('date'), { at: '1970-01-01T00:00:00.000Z' });
+	assert.deepEqual(await job.perform('date'), { at: new Date(0) });
 	assert.strictEqual(await job.perform('none'), null);
 	assert.strictEqual(await job.perform('big'), 2n ** 64n);
 });
@@ -256,7 +297,7 @@ test('perform() runs child jobs and delivers the first signal that matches anyOf
 	});
 });
 
-test('a transactional handler can run a child job whose queue does not exist yet', async (t) => {
+test('a transactional handler can start a child job whose queue does not exist yet', async (t) => {
 	const name = await queue(t);
 	const pool = new Pool({ connectionString: url });
 	t.after(() => pool.end());
@@ -264,13 +305,15 @@ test('a transactional handler can run a child job whose queue does not exist yet
 	const double = defineJob('double', { queue: `${name}.children` });
 	const parent = defineJob('parent', { queue: name });
 	new Worker(url, { queues: { [name]: 1, [double.queue]: 1 } })
-		.handle(parent, { tx: pool }, (number, job) => job.run('one', double, number))
+		.handle(
+			parent,
+			{ tx: pool },
+			async (number, job) => void (await job.start('one', double, number)),
+		)
 		.handle(double, (number) => 2 * number);
-	const id = await parent.enqueue(db, 21);
+	await parent.enqueue(db, 21);
 	await runAll(url, [parent]);
 	assert.deepEqual(await enqueued(db, double), [21]);
-	await runAll(url, [parent, double]);
-	assert.equal((await getJob(db, id)).result, 42);
 	await verify();
 });
 

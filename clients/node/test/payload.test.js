@@ -52,7 +52,7 @@ test('a bigint round-trips alongside a string with millions of escapes', () => {
 	assert.ok(isDeepStrictEqual(json.parse(json.stringify(sent)), sent));
 });
 
-test('a non-JSON payload is rejected unless parse can restore it', async (t) => {
+test('a non-JSON payload is rejected unless parse restores it', async (t) => {
 	const job = jobq.defineJob('any', { queue: await queue(t) });
 	const parsed = jobq.defineJob('any', { queue: job.queue, parse: (payload) => payload });
 	const refused = { name: 'TypeError', message: /^payload\.a\[0\] is not JSON-serializable/ };
@@ -69,7 +69,12 @@ test('a non-JSON payload is rejected unless parse can restore it', async (t) => 
 		})(),
 	]) {
 		await assert.rejects(job.enqueue(db, { a: [value] }), refused);
-		await parsed.enqueue(db, { a: [value], missing: undefined });
+		await assert.rejects(parsed.enqueue(db, { a: [value] }), /payload\.a\[0\] has type/);
+		const restoring = jobq.defineJob('any', {
+			queue: job.queue,
+			parse: () => ({ a: [value] }),
+		});
+		await restoring.enqueue(db, { a: [value], missing: undefined });
 	}
 	assert.equal((await jobq.enqueued(db, job)).length, 4);
 });

@@ -58,15 +58,20 @@ async function waitForChildren({ job }, name, call) {
 
 // Each node receives the previous node's value, and returns its own.
 const nodes = {
-	effect(context, value, label, { ms, fail = 0, discard, tries = 1, hold, limit }) {
+	effect(context, value, label, options) {
+		const { ms, abortable, fail = 0, discard, lost, tries = 1, hold, limit } = options;
+		const { job, tx } = context;
 		const name = label + context.suffix;
+		const record = () =>
+			tx
+				? tx.query('INSERT INTO effect VALUES ($1, $2)', [name, JSON.stringify(value)])
+				: tell({ event: 'effect', name, value, key: job.idempotencyKey });
 		const work = async () => {
-			if (ms) await sleep(ms);
+			if (ms) await sleep(ms, undefined, { signal: abortable ? job.signal : undefined });
+			if (lost) await record();
 			failAtFirst(name, fail, discard ? jobq.Discard : Error);
 			if (hold && once(`held-${label}`)) await holdUntilAborted(context);
-			const row = [name, JSON.stringify(value)];
-			if (context.tx) await context.tx.query('INSERT INTO effect VALUES ($1, $2)', row);
-			else tell({ event: 'effect', name, value });
+			if (!lost) await record();
 			return { name, id: 1 };
 		};
 		return retry(tries, () => step(context, name, work, limit));

@@ -1,10 +1,11 @@
-// Tests step results that cannot be serialized. The conformance scenarios cover results that the
+// Tests step results that JSON cannot represent. The conformance scenarios cover results that the
 // server rejects.
 'use strict';
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const { Pool } = require('pg');
+const postgres = require('postgres').default;
 const { defineJob, Worker, inSubprocess, runAll } = require('..');
 const { url, sql, queue, untilJobs, quiet } = require('./support');
 const { KINDS, handler } = require('./unstorable-steps');
@@ -55,4 +56,23 @@ test('the test helpers report a step with an unserializable result', async (t) =
 		db.release();
 		await pool.end();
 	}
+});
+
+test('a postgres.js result keeps its count and dates in steps and checkpoints', async (t) => {
+	const db = postgres(url, { max: 1 });
+	t.after(() => db.end());
+	await db`CREATE TEMP TABLE stock AS SELECT to_timestamp(n) AS at FROM generate_series(0, 1) n`;
+	const job = defineJob('reserve', { queue: await queue(t) });
+	const seen = [];
+	new Worker(url, { queues: {} }).handle(job, async (_, me) => {
+		const { update } = await me.step('outer', () => ({
+			update: me.step('update', () => db`UPDATE stock SET at = at`),
+		}));
+		if (!me.checkpoint) await me.saveCheckpoint(await db`SELECT min(at) AS at FROM stock`);
+		seen.push([update, update.count, me.checkpoint, me.checkpoint.count]);
+		await me.suspend('replay', { timeout: '1 min' });
+	});
+	await job.enqueue({ query: sql }, {});
+	await runAll(url, [job], { ahead: '2 min' });
+	assert.deepEqual(seen, Array(2).fill([[], 2, [{ at: new Date(0) }], 1]));
 });

@@ -5,7 +5,7 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { once } = require('events');
 const { promisify } = require('util');
-const { defineJob, enqueued, signal, Worker } = require('..');
+const { defineJob, enqueued, Worker } = require('..');
 const { queryRows } = require('../dist/db/database');
 const drivers = require('./drivers');
 const { url, sql, queue, until, untilJobs, quiet } = require('./support');
@@ -54,18 +54,15 @@ function untilSent(t, client, text) {
 for (const kind of ['pool', ...Object.keys(drivers)]) {
 	test(`${kind}: a step commits or rolls back with the handler's writes`, async (t) => {
 		let runs = 0;
-		const { id, ends } = await start(t, kind, async (me, tx, write) => {
+		const { ends } = await start(t, kind, async (me, tx, write) => {
 			runs++;
 			await queryRows(tx, 'SET TRANSACTION ISOLATION LEVEL REPEATABLE READ', []);
 			await me.step('write', () => write(runs));
 			if (runs === 1) throw new Error('undone');
 			if (runs === 2) await queryRows(tx, CONFLICT, []);
-			await write(await me.suspend('paid'));
+			if (me.round === 1) await me.continueAsNew();
 		});
-		await until('the handler has started three times', () => runs >= 3);
-		await untilJobs([id], 'suspended');
-		await signal(db, id, 'paid', 'euro');
-		await ends('completed', 2, [3, 'euro']);
+		await ends('completed', 1, [3, 4]);
 	});
 
 	test(`${kind}: a job is not retried if its handler commits the transaction`, async (t) => {
@@ -200,21 +197,11 @@ test("a step that finishes during the job's completion cannot roll it back", asy
 	assert.equal((await step).name, 'LeaseEnded');
 });
 
-test('a handler that has returned cannot commit as suspended', async (t) => {
-	const handler = async (me, tx, write) => {
-		await write(1);
-		me.suspend('not awaited').catch(() => {});
-		await untilSent(t, tx, 'jobq.suspend(');
-	};
-	const { ends } = await start(t, 'pool', handler, { maxAttempts: 1 });
-	assert.match(await ends('dead', 1, []), /caught Suspended and returned/);
-});
-
 test('the attempt fails if COMMIT rolls the transaction back', async (t) => {
 	const handler = async (me, tx, write) => {
 		await write(1);
 		try {
-			await me.suspend('paid');
+			await me.continueAsNew();
 		} finally {
 			await tx.query('SELECT 1 / 0').catch(() => {});
 		}

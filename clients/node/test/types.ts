@@ -178,21 +178,24 @@ interface Tree {
 }
 
 export async function storedResults(job: Job, tree: Tree, pair: [Date, 'a']) {
-	// @ts-expect-error a stored Date is a string
-	(await job.step('date', () => new Date())).getTime();
+	typeOf(await job.step('date', () => new Date())).is<Date>(true);
+	const rows = await job.step('rows', () => postgres()<{ at: Date }[]>`SELECT now() AS at`);
+	typeOf([rows.count, rows[0].at] as const).is<readonly [number, Date]>(true);
+	// @ts-expect-error only the count is kept
+	void (await job.step('update', () => postgres()`UPDATE stock SET n = 0`)).command;
 	// @ts-expect-error a Map cannot be stored
 	(await job.step('map', async () => new Map())).get('key');
 	typeOf(await job.step('set', () => ({ seen: new Set([1]) }))).is<{ seen: never }>(true);
 	typeOf(await job.step('error', () => [new TypeError()])).is<never[]>(true);
 	const note = { name: 'a', message: 'b', at: new Date() };
-	typeOf((await job.step('note', () => note)).at).is<string>(true);
+	typeOf((await job.step('note', () => note)).at).is<Date>(true);
 	typeOf((await job.step('buffer', () => Buffer.from('a'))).data).is<number[]>(true);
 	typeOf(await job.step('nothing', async () => {})).is<null>(true);
-	typeOf(await job.step('pair', () => pair)).is<[string, 'a']>(true);
+	typeOf(await job.step('pair', () => pair)).is<[Date, 'a']>(true);
 	typeOf(await job.step('nested', () => [1].map(async (n) => n))).is<number[]>(true);
 	typeOf(await job.step('bigint', () => 1n)).is<number | bigint>(true);
 	const stored = await job.step('tree', () => tree);
-	typeOf(stored.children[0].at).is<string | undefined>(true);
+	typeOf(stored.children[0].at).is<Date | undefined>(true);
 	typeOf<keyof typeof stored>('at').is<'at' | 'children' | 'json'>(true);
 	const now = defineJob<null, Date>('now', { queue: 'mail' });
 	typeOf(await job.runMany('children', now, [null])).is<string[]>(true);

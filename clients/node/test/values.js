@@ -8,7 +8,7 @@ const jobq = require('..');
 
 const url = process.env.JOBQ_URL;
 const pool = new Pool({ connectionString: url, max: 4 });
-const REFUSAL = /is not JSON-serializable|which PostgreSQL cannot store/;
+const REFUSAL = /is not JSON-serializable|which PostgreSQL cannot store|cannot be null/;
 
 class Point {
 	x = 1;
@@ -58,6 +58,7 @@ const VALUES = {
 	small_bigint: () => 5n,
 	date: () => new Date(0),
 	nested_date: () => [{ at: new Date(0) }],
+	date_tag: () => ({ jobq_date: 'today' }),
 	buffer: () => Buffer.from([1]),
 	url: () => new URL('file:///a'),
 	to_json: () => ({ toJSON: () => 'a' }),

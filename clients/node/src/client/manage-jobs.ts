@@ -307,6 +307,8 @@ export interface RetryDeadJobsOptions {
  * Jobs keep their IDs and failure history. Jobs that are locked, or whose unique key is in use, are
  * skipped: see the SQL function `jobq.redrive`. Passing `null` as an option is an error.
  *
+ * Without `jobIds`, jobs that died over 30 days ago are skipped too. Pass their IDs to retry them.
+ *
  * @param db - The connection, pool or transaction to use.
  * @param queue - The queue name.
  * @returns The number of jobs retried.

@@ -40,14 +40,18 @@ export function parse<T = unknown>(text: string): T {
 }
 
 // Returns a copy of a parsed JSON value, with object keys in the order in which jsonb stores them:
-// shortest first.
-export function sortKeys(value: unknown): unknown {
+// shortest first. revive() can replace each copied object.
+export function sortKeys(
+	value: unknown,
+	revive?: (object: Record<string, unknown>) => unknown,
+): unknown {
 	if (typeof value !== 'object' || value === null) return value;
-	if (Array.isArray(value)) return value.map(sortKeys);
+	if (Array.isArray(value)) return value.map((element) => sortKeys(element, revive));
 	const entries = Object.entries(value).sort(
 		([a], [b]) => Buffer.byteLength(a) - Buffer.byteLength(b) || (a < b ? -1 : 1),
 	);
-	return Object.fromEntries(entries.map(([key, member]) => [key, sortKeys(member)]));
+	const copy = Object.fromEntries(entries.map(([key, part]) => [key, sortKeys(part, revive)]));
+	return revive ? revive(copy) : copy;
 }
 
 function encodeLargeFloat(value: unknown): unknown {
@@ -56,12 +60,11 @@ function encodeLargeFloat(value: unknown): unknown {
 	return isLarge ? json.rawJSON(`${BigInt(value)}.0`) : value;
 }
 
+export type Replacer = (part: unknown, original: unknown) => unknown;
+
 // Like stringify(), but passes each nested value through replace(), along with what that value was
 // before its toJSON() was called.
-export function stringifyWith(
-	value: unknown,
-	replace: (part: unknown, original: unknown) => unknown,
-): string | undefined {
+export function stringifyWith(value: unknown, replace: Replacer): string | undefined {
 	function encode(this: Record<string, unknown>, key: string, part: unknown) {
 		if (typeof part === 'bigint') return json.rawJSON(String(part));
 		return encodeLargeFloat(replace(part, this[key]));

@@ -29,12 +29,31 @@ type StoredKey<T, Key extends keyof T> = Key extends symbol
 			? never
 			: Key;
 
-type StoredProperty<T> = T extends Omitted ? undefined : Jsonified<T>;
+type StoredProperty<T, Tags> = T extends Omitted ? undefined : Stored<T, Tags>;
 
 // Only tuples are mapped, because mapping a recursive array type would never terminate.
-type StoredArray<T extends readonly unknown[]> = T[number][] extends T
-	? Jsonified<T[number]>[]
-	: { [Index in keyof T]: Jsonified<T[Index]> };
+type StoredArray<T extends readonly unknown[], Tags> = T[number][] extends T
+	? Stored<T[number], Tags>[]
+	: { [Index in keyof T]: Stored<T[Index], Tags> };
+
+type CountedRows = readonly unknown[] & { count: number | null };
+
+// Tags is true for steps and checkpoints. See job/saved-value.ts.
+// prettier-ignore
+export type Stored<T, Tags> =
+	unknown extends T ? T :
+	T extends CountedRows ?
+		Stored<T[number], Tags>[] & (Tags extends true ? Pick<T, 'count'> : unknown) :
+	T extends JsonValue ? T :
+	T extends Date ? (Tags extends true ? Date : string) :
+	T extends PromiseLike<infer Value> ? Stored<Value, Tags> :
+	T extends { toJSON(): infer Value } ? Stored<Value, Tags> :
+	T extends bigint ? number | bigint :
+	T extends undefined | void ? null :
+	T extends Omitted | Refused ? never :
+	IsError<T> extends true ? never :
+	T extends readonly unknown[] ? StoredArray<T, Tags> :
+	{ [Key in keyof T as StoredKey<T, Key>]: StoredProperty<T[Key], Tags> };
 
 /**
  * What remains of a `T` after it has been stored as JSON. A `Date` becomes a string, `undefined`
@@ -45,15 +64,4 @@ type StoredArray<T extends readonly unknown[]> = T[number][] extends T
  * TypeScript cannot tell a getter from a property, so a class's getters remain in the type although
  * they are not stored.
  */
-// prettier-ignore
-export type Jsonified<T> =
-	unknown extends T ? T :
-	T extends JsonValue ? T :
-	T extends PromiseLike<infer Value> ? Jsonified<Value> :
-	T extends { toJSON(): infer Value } ? Jsonified<Value> :
-	T extends bigint ? number | bigint :
-	T extends undefined | void ? null :
-	T extends Omitted | Refused ? never :
-	IsError<T> extends true ? never :
-	T extends readonly unknown[] ? StoredArray<T> :
-	{ [Key in keyof T as StoredKey<T, Key>]: StoredProperty<T[Key]> };
+export type Jsonified<T> = Stored<T, false>;

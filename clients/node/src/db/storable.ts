@@ -7,7 +7,7 @@ import * as json from './json';
 //
 // - 'exact': nothing. This is for payloads, which the handler receives under their original type.
 // - 'parsed': values with a lossless JSON form, such as dates and class instances. This is for
-//   payloads that a parse function restores.
+//   payloads that a parse function restores, which job/parse.ts verifies.
 // - 'jsonified': those, and undefined. This is for all other places. See the type Jsonified.
 type Mode = 'exact' | 'parsed' | 'jsonified';
 
@@ -127,11 +127,20 @@ function findLossyValue(value: unknown, mode: Mode, inInstance: boolean): LossyV
 }
 
 // Returns a value's JSON text, or throws UnstorableValue with a path that starts with name.
-function toJson(value: unknown, name: string, mode: Mode, advice: string): string {
+function toJson(
+	value: unknown,
+	name: string,
+	mode: Mode,
+	advice: string,
+	replace?: json.Replacer,
+): string {
 	let text;
 	let lossy: LossyValue | null;
 	try {
-		text = json.stringify(value);
+		text =
+			replace && typeof value === 'object'
+				? json.stringifyWith(value, replace)
+				: json.stringify(value);
 		lossy = findLossyValue(value, mode, false);
 	} catch (error) {
 		const [, cycle] =
@@ -158,8 +167,9 @@ export function serializeValue(
 	value: unknown,
 	name: string,
 	advice = 'Convert it to plain JSON values',
+	replace?: json.Replacer,
 ): string {
-	return ensureStorable(toJson(value, name, 'jsonified', advice), name);
+	return ensureStorable(toJson(value, name, 'jsonified', advice, replace), name);
 }
 
 // Returns a modifiable copy of a job's headers. Spreading them would turn a Map into {}.

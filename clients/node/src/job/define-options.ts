@@ -5,7 +5,12 @@ import type { EnqueueOptions } from './enqueue-options';
 import type { EnqueueMiddleware, JobMiddleware } from './middleware';
 import type { Discard, RetryIn } from './outcomes';
 
-/** Options for a job definition. Enqueue options set here are defaults that a call can override. */
+/**
+ * Options for a job definition. Enqueue options set here are defaults that a call can override.
+ *
+ * `maxAttempts` and `timeout` also apply to the jobs that this definition's handler receives from
+ * other producers, such as SQL, unless those jobs have their own.
+ */
 export interface DefineOptions<Payload> extends Pick<
 	EnqueueOptions,
 	| 'priority'
@@ -17,7 +22,12 @@ export interface DefineOptions<Payload> extends Pick<
 	| 'delay'
 	| 'maxDelay'
 > {
-	/** The queue name. The first enqueue creates the queue, if your role may create queues. */
+	/**
+	 * The queue name. The first enqueue creates the queue, if your role may create queues.
+	 *
+	 * With a pattern such as `'mail*'`, the handler serves every matching queue, but the definition
+	 * cannot enqueue jobs.
+	 */
 	queue: string;
 	/**
 	 * Computes the job's rate limit cost from its payload. Return `null` for the default of 1.
@@ -32,11 +42,20 @@ export interface DefineOptions<Payload> extends Pick<
 	/**
 	 * Computes the job's deduplication key from its payload. Return `null` for no key. Returning
 	 * `undefined` is an error.
+	 *
+	 * The definition or the call must also set `onConflict` or `uniqueFor`. With `'keep'`, a
+	 * duplicate is dropped, and the job that has the key may run without seeing your transaction.
+	 * With `'replace'`, a job always runs after your commit, but transactions that enqueue the same
+	 * key wait for each other.
 	 */
 	uniqueKey?: (payload: Payload) => string | number | bigint | null;
 	/**
 	 * Validates and converts the stored JSON before the handler receives it, as a Zod schema's
 	 * `parse` does. Use it to restore a `Date` or class instance. An error fails only that job.
+	 * It must be synchronous.
+	 *
+	 * Enqueueing also calls it, before any middleware, and refuses the payload if it throws or if a
+	 * value such as a `Date` comes back as another type. The original payload is stored.
 	 */
 	parse?: (payload: Unchecked) => Payload;
 	/**

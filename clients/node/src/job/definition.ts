@@ -27,7 +27,7 @@ export interface PerformOptions<Tx = Unchecked> {
 	steps?: Record<string, unknown>;
 	/**
 	 * Signal payloads by name, or a list of name and payload pairs if a name repeats. Each
-	 * satisfies one `job.suspend()` call, and any other wait times out.
+	 * satisfies one `job.suspend()` call, and any other wait times out. A payload cannot be `null`.
 	 */
 	signals?: Record<string, unknown> | readonly (readonly [name: string, payload: unknown])[];
 	/** The initial value of `job.checkpoint`, as if an earlier run had saved it. */
@@ -64,8 +64,9 @@ export interface Definition<Payload = Unchecked, Result = unknown> {
 	 * @param payload - The job's input, stored as JSON.
 	 * @param options - Overrides the definition's options.
 	 * @returns The job ID. For a duplicate unique key, this is the existing job's ID.
-	 * @throws `TypeError` if an option is invalid, or the payload contains a NUL character or lone
-	 *   surrogate. Your transaction remains usable.
+	 * @throws `TypeError` if an option is invalid, the payload contains a NUL character or lone
+	 *   surrogate, or `parse` rejects it or doesn't restore its types. Your transaction remains
+	 *   usable.
 	 */
 	enqueue(db: Connection, payload: Payload, options?: EnqueueOptions): Promise<string>;
 	/**

@@ -42,9 +42,10 @@ export interface EnqueueOptions {
 	/**
 	 * What happens if the unique key is taken:
 	 *
-	 * - `'keep'` (the default) returns the existing job's ID.
-	 * - `'replace'` updates the waiting job's content and start time. If that job is running or has
-	 *   begun a workflow, a new job is added instead.
+	 * - `'keep'` returns the existing job's ID. It is the default if the call passes the key or
+	 *   `uniqueFor` is set. Otherwise, a definition that derives its key has to choose.
+	 * - `'replace'` updates the waiting job's content and start time. If that job has ever started,
+	 *   a new job is added instead.
 	 * - `'error'` fails with SQLSTATE 42710.
 	 * - `'skip'` adds nothing, and returns `null` as the ID. See {@link Skipping}.
 	 */
@@ -61,12 +62,13 @@ export interface EnqueueOptions {
 	maxDelay?: Interval | null;
 	/**
 	 * The maximum number of attempts, including the first. Completing a workflow step resets the
-	 * count. A job defaults to its queue's setting, which is 25 unless changed.
+	 * count. A job defaults to its handler's setting, and then to its queue's, which is 25 unless
+	 * changed.
 	 */
 	maxAttempts?: number | null;
 	/**
-	 * The time limit for each attempt, after which the attempt fails. A job defaults to its queue's
-	 * setting, which is no limit unless changed.
+	 * The time limit for each attempt, after which the attempt fails. A job defaults to its
+	 * handler's setting, and then to its queue's, which is no limit unless changed.
 	 */
 	timeout?: Interval | null;
 	/**

@@ -24,6 +24,12 @@ export interface Handler {
 	bulk?: BulkHandler;
 }
 
+// A definition's limits, as jobq._dequeue_any() expects them.
+export interface HandlerLimits {
+	max_attempts?: number;
+	timeout?: string;
+}
+
 // This is global for the same reason as SERIALIZE_CHILDREN.
 export const SERIALIZE_ROUND = Symbol.for('jobq.asRound');
 
@@ -32,11 +38,12 @@ export interface Registration extends Pick<DefineOptions<unknown>, 'queue' | 'pa
 	name: string;
 	aroundJob: JobMiddleware[];
 	handler: Handler;
+	limits: HandlerLimits;
 	// Serializes the job's next round inside its enqueue middleware, and passes it to send(). The
 	// headers are null if there is no middleware that could have changed them.
 	[SERIALIZE_ROUND]: <T>(
 		payload: unknown,
-		headers: Job['headers'],
+		job: Pick<Job, 'queue' | 'headers'>,
 		send: (payload: string, headers: string | null) => Promise<T>,
 	) => Promise<T>;
 }

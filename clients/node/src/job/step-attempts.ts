@@ -31,9 +31,13 @@ export function checkStepAttempts(run: Lifecycle, name: string, rollsBack: boole
 	);
 }
 
+// Returns the started step with maxAttempts that the caller is in, if any.
+export const enclosingLimitedStep = (run: Lifecycle) =>
+	enclosingScopes(run.scopes.current).find((scope) => scope.hasOwnAttempts);
+
 // Call this before a wait or child job. Each replay would use a start of the step around it.
 export function checkOutsideLimitedStep(run: Lifecycle): void {
-	const scope = enclosingScopes(run.scopes.current).find((each) => each.hasOwnAttempts);
+	const scope = enclosingLimitedStep(run);
 	if (scope === undefined) return;
 	run.failures.failFatally(
 		`step "${scope.step}" has maxAttempts, so it cannot wait, start child jobs or continue ` +

@@ -25,9 +25,10 @@ const RESULT_ADVICE =
 // oversized result.
 const PERMANENT_SQLSTATES = /^(22|54|JQ003|JQ004)/;
 
-export function serializeResult(result: unknown): SerializedResult {
+// Serializes a job's result, or with serializeSaved(), a step's.
+export function serializeResult(result: unknown, serialize = serializeValue): SerializedResult {
 	try {
-		return { text: serializeValue(result, 'result', RESULT_ADVICE) };
+		return { text: serialize(result, 'result', RESULT_ADVICE) };
 	} catch (error) {
 		const reason =
 			error instanceof UnstorableValue ? error.reason : 'serializing it threw an error';

@@ -11,6 +11,7 @@ export interface Scope {
 	parent: Scope | null;
 	usedSignal: boolean;
 	interrupted: boolean; // see interruptCaller(); also set once the step has finished
+	isHeld?: boolean; // the step cannot finish before the run is aborted; see holdStep()
 	hasOwnAttempts?: boolean; // the step has maxAttempts
 	hasNestedCalls: boolean; // if so, only a replay can repeat the step, since it skips those calls
 }

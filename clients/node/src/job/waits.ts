@@ -2,6 +2,7 @@
 
 import { checkOptions } from '../db/check-options';
 import type { SqlValue } from '../db/database';
+import { serializeValue } from '../db/storable';
 import type { Interval } from '../db/types';
 import {
 	throwInvalid,
@@ -10,6 +11,7 @@ import {
 	timestampParam,
 	arrayConverter,
 } from '../db/values';
+import type { Lifecycle } from './lifecycle';
 
 export interface SuspendOptions {
 	timeout?: Interval;
@@ -45,6 +47,27 @@ export function signalName(name: unknown): string {
 			'a string (to wait for one of several signals, use anyOf)',
 		);
 	return textParam(name, 'the signal name');
+}
+
+// Returns the JSON text of a signal's payload. We check the text, since toJSON() can return null.
+export function serializeSignal(payload: unknown = true): string {
+	const text = serializeValue(payload, 'payload');
+	if (text !== 'null') return text;
+	throw new TypeError(
+		"a signal's payload cannot be null, because a wait returns null when it times out. Omit " +
+			'the payload, or send another value',
+	);
+}
+
+// A store calls this before it looks for a signal or child jobs, so that the mistake doesn't depend
+// on whether they have arrived.
+export function checkWaitOutsideTransaction(run: Lifecycle, rollsBack: boolean): void {
+	if (!rollsBack) return;
+	run.failures.failFatally(
+		'a transactional handler cannot wait, because its writes would commit now and again when ' +
+			'the job resumes. Use a regular handler, and make the writes in a ' +
+			'transactional child job',
+	);
 }
 
 // Validates the arguments of job.suspend(), and converts them to text.

@@ -20,6 +20,7 @@ import type { Interval } from '../db/types';
 import { checkArgumentCount, intervalParam, throwInvalid } from '../db/values';
 import type { Definition } from '../job/definition';
 import { checkDefinition } from '../job/handlers';
+import { queuesOf } from '../worker/slots';
 import {
 	Worker,
 	MAX_CLAIM_WAIT,
@@ -34,6 +35,8 @@ const RUN_ALL_TIMEOUT_MS = 60000;
 const CREATE_QUEUES_SQL = `SELECT jobq.create_queue(q, on_conflict => 'keep')
 	FROM unnest($1::text::text[]) q
 	WHERE jobq._can_create_queue(q)`;
+const EXPAND_PATTERNS_SQL = `SELECT ($1::text::text[] || array(SELECT queue FROM jobq.queues
+	WHERE queue ^@ ANY ($2::text::text[]) ORDER BY 1))::text`;
 const STOP_TIME_SQL = 'SELECT (jobq.clock() + $1::text::interval)::text';
 const WAIT_IDLE_SQL =
 	"CALL jobq.wait_idle($1::text::text[], '200 ms', stop_at => $2::text::timestamptz)";
@@ -114,7 +117,7 @@ export async function runAll(
 			);
 		}
 	}
-	const queues = [...new Set(definitions.map((definition) => definition.queue))];
+	const queues = queuesOf(definitions);
 	const errors = isConnection(database)
 		? await runInline(database, definitions, queues, ahead)
 		: await runInWorker(database, definitions, queues, ahead);
@@ -150,7 +153,7 @@ async function runInWorker(
 	const connection = new WorkerConnection(database, 'runAll', new WorkerLog(logger));
 	const running = worker.run();
 	try {
-		await Promise.race([running, waitIdle(connection, worker, queues, ahead)]);
+		await Promise.race([running, waitIdle(connection, worker, definitions, ahead)]);
 	} finally {
 		void worker.stop();
 		await Promise.allSettled([running, connection.close()]);
@@ -175,21 +178,29 @@ async function useReadCommitted(connection: WorkerConnection): Promise<void> {
 async function waitIdle(
 	connection: WorkerConnection,
 	worker: Worker,
-	queues: string[],
+	definitions: Definition[],
 	ahead: Interval | undefined,
 ): Promise<void> {
 	const queryValue = async (text: string, values: SqlValue[]) =>
 		(await connection.query(text, values))[0][0];
-	await connection.query(CREATE_QUEUES_SQL, [arrayLiteral(queues)]);
+	const queues = [...new Set(definitions.map(({ queue }) => queue))];
+	const names = arrayLiteral(queues.filter((queue) => !queue.endsWith('*')));
+	const prefixes = queues
+		.filter((queue) => queue.endsWith('*'))
+		.map((queue) => queue.slice(0, -1));
+	// jobq.wait_idle() takes no patterns, and a handler may create a matching queue at any time.
+	const listQueues = () => queryValue(EXPAND_PATTERNS_SQL, [names, arrayLiteral(prefixes)]);
+	await connection.query(CREATE_QUEUES_SQL, [names]);
 	if (connection.overridesIsolation) await useReadCommitted(connection);
 	const until = ahead ? await queryValue(STOP_TIME_SQL, [intervalParam(ahead, 'ahead')]) : null;
 	for (const deadline = performance.now() + RUN_ALL_TIMEOUT_MS; ;) {
-		const idle = await queryValue(WAIT_IDLE_SQL, [arrayLiteral(queues), until]);
+		const watched = await listQueues();
+		const idle = await queryValue(WAIT_IDLE_SQL, [watched, until]);
 		const { unknown, problems } = worker.health();
 		// Jobs without a handler would be redelivered over and over as the clock advances.
 		if (until && unknown.length > 0)
 			throw new Error(`no handler for jobs named ${unknown.join()}`);
-		if (idle === 't') return;
+		if (idle === 't' && watched === (await listQueues())) return;
 		if (performance.now() > deadline) {
 			const seconds = RUN_ALL_TIMEOUT_MS / 1000;
 			const message = `timed out after ${seconds} s waiting for the remaining jobs`;

@@ -11,6 +11,7 @@ import { errorText, joinTruncated } from '../job/error-text';
 import type { InternalDefinition } from '../job/handlers';
 import { runJobMiddleware } from '../job/middleware';
 import { Snooze, Discard, LeaseEnded, RetryIn, validateOutcome } from '../job/outcomes';
+import { parsePayload } from '../job/parse';
 import { inBaseContext } from '../db/async-context';
 import { planRetry, logInvalidRetryDelay } from '../worker/backoff';
 import { JobRun } from '../worker/claimed-job';
@@ -105,15 +106,22 @@ class InlineRunner implements JobWriter {
 	// Runs the handler inside a savepoint. This emulates a transactional handler's transaction, and
 	// keeps a failed query from aborting the test's transaction.
 	async #run(run: JobRun, definition: InternalDefinition): Promise<void> {
-		const { parse = (payload: unknown) => payload, aroundJob } = definition;
+		const { aroundJob } = definition;
 		const handler = requireHandler(definition);
-		const job = createJob(run, this, {
-			definition,
-			log: this.#log,
-			rollsBack: Boolean(handler.tx),
-		});
+		const settings = { definition, log: this.#log, rollsBack: false };
+		const job = createJob(run, this, settings);
+		// As in a worker, the rules for transactional handlers don't apply to their middleware.
+		const handlerJob = handler.tx
+			? createJob(run, this, { ...settings, rollsBack: true })
+			: job;
 		const work = () =>
-			run.callHandler(() => handler.run(parse(run.payload), job, handler.tx && this.#db));
+			run.callHandler(() =>
+				handler.run(
+					parsePayload(definition, run.payload),
+					handlerJob,
+					handler.tx && this.#db,
+				),
+			);
 		const release = () => this.queryValue('RELEASE jobq_job');
 		const rollBack = () => this.queryValue('ROLLBACK TO jobq_job').then(release);
 		await this.queryValue('SAVEPOINT jobq_job');

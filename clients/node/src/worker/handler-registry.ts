@@ -13,47 +13,75 @@ function isDeadLetter(run: JobRun): boolean {
 	return String(origin.job_id) !== run.id && origin.queue !== run.queue;
 }
 
-export class HandlerRegistry<Entry extends { name: string; queue: string } = Registration> {
+type Named = Pick<Registration, 'name' | 'queue' | 'limits'>;
+
+// jobq._dequeue_any() repeats this choice to apply the handlers' limits, so keep the two in sync.
+export class HandlerRegistry<Entry extends Named = Registration> {
 	#byQueue = new Map<string, Map<string, Entry>>();
-	#firstQueue = new Map<string, string>(); // job name -> first queue it was registered for
+	#patterns: string[] = []; // longest first
+	#limits: string | null | undefined; // undefined until it is needed
 
 	add(definition: Entry): void {
 		const { queue, name } = definition;
-		if (!this.#byQueue.has(queue)) this.#byQueue.set(queue, new Map());
+		if (!this.#byQueue.has(queue)) {
+			this.#byQueue.set(queue, new Map());
+			if (queue.endsWith('*'))
+				this.#patterns = [...this.#patterns, queue].sort((a, b) => b.length - a.length);
+		}
 		this.#byQueue.get(queue)!.set(name, definition);
-		if (!this.#firstQueue.has(name)) this.#firstQueue.set(name, queue);
+		this.#limits = undefined;
 	}
 
 	get all() {
 		return [...this.#byQueue.values()].flatMap((byName) => [...byName.values()]);
 	}
 
-	// If queue is omitted, returns the first definition that was registered with this name.
-	get(name: string, queue = this.#firstQueue.get(name)): Entry | undefined {
-		return queue === undefined ? undefined : this.#byQueue.get(queue)?.get(name);
+	// The handlers argument of jobq._dequeue_any(), which is null if no handler has a limit.
+	get limits(): string | null {
+		if (this.#limits === undefined) this.#limits = this.#serializeLimits();
+		return this.#limits;
+	}
+
+	#serializeLimits(): string | null {
+		if (this.all.every(({ limits }) => (limits.max_attempts ?? limits.timeout) === undefined))
+			return null;
+		const limitsByName = (byName: Map<string, Entry>) =>
+			Object.fromEntries([...byName].map(([name, { limits }]) => [name, limits]));
+		const queues = [...this.#byQueue].map(([queue, byName]) => [queue, limitsByName(byName)]);
+		return JSON.stringify(Object.fromEntries(queues));
+	}
+
+	get(name: string, queue: string): Entry | undefined {
+		return this.#byQueue.get(queue)?.get(name);
 	}
 
 	// Finds the handler for a job. A dead-letter job has the same name as the job that failed, so
-	// it must not fall back to another queue's handler, which would repeat the original work.
+	// it must not fall back to a pattern's handler, which could repeat the original work.
 	forJob(run: JobRun): Entry | undefined {
-		const queueHandlers = this.#byQueue.get(run.queue);
-		const exactMatch = queueHandlers?.get(run.name);
-		if (exactMatch) return exactMatch;
-		if (isDeadLetter(run))
-			return queueHandlers?.size === 1
-				? [...queueHandlers.values()][0]
-				: queueHandlers?.get('*');
-		return (run.name === '*' ? undefined : this.get(run.name)) ?? this.#catchAll(run.queue);
+		const handlers = this.#byQueue.get(run.queue);
+		const own = handlers?.get(run.name) ?? handlers?.get('*');
+		if (own) return own;
+		if (isDeadLetter(run)) return handlers?.size === 1 ? [...handlers.values()][0] : undefined;
+		for (const pattern of this.#patterns) {
+			if (!matchesQueue(pattern, run.queue)) continue;
+			const match = this.get(run.name, pattern) ?? this.get('*', pattern);
+			if (match) return match;
+		}
+		return undefined;
 	}
 
-	// Returns the '*' handler for this very queue, or else for the longest pattern that matches it.
-	#catchAll(queue: string): Entry | undefined {
-		let best = this.get('*', queue);
-		if (best) return best;
-		for (const [pattern, byName] of this.#byQueue) {
-			const isLonger = pattern.length > (best?.queue.length ?? 0);
-			if (isLonger && matchesQueue(pattern, queue)) best = byName.get('*') ?? best;
-		}
-		return best;
+	// Describes a job that forJob() has no handler for, and what to do about it.
+	explainMissing(run: JobRun): string {
+		const problem = `no handler for jobs named "${run.name ?? ''}"`;
+		const other = this.all.find(({ name }) => name === run.name);
+		if (!other)
+			return `${problem}. Check the job name, or register a handler with worker.handle()`;
+		const cure = isDeadLetter(run)
+			? 'a dead-letter queue needs its own handler'
+			: 'register it for this queue too, or for a pattern that matches both';
+		return (
+			`${problem} in queue "${run.queue}". The handler for queue "${other.queue}" does not ` +
+			`serve it: ${cure}`
+		);
 	}
 }

@@ -10,6 +10,7 @@ import type { HandlerFunction, Registration } from '../job/handlers';
 import type { AbortReason, RunOutcome } from '../job/job';
 import { runJobMiddleware } from '../job/middleware';
 import { Snooze, Discard, RetryIn, validateOutcome } from '../job/outcomes';
+import { parsePayload } from '../job/parse';
 import { isPromise } from '../job/resolve-result';
 import { withJobSpan } from '../job/tracing';
 import { planRetry } from './backoff';
@@ -212,19 +213,20 @@ export class JobRunner {
 	}
 
 	#callHandler(run: JobRun, definition: Registration): unknown {
-		const { parse, handler, aroundJob } = definition;
+		const { handler, aroundJob } = definition;
 		const settings = {
 			definition,
 			log: this.#log,
 			rollsBack: false,
 			maxMemory: this.maxMemory,
+			runner: this,
 		};
 		const job = createJob(run, this.results, settings);
 		const hasTx = Boolean(handler.tx);
 		const invoke = (handle: HandlerFunction) => {
 			this.#checkCanStart(run);
 			const work = () => {
-				const value = parse ? parse(run.payload) : run.payload;
+				const value = parsePayload(definition, run.payload);
 				if (hasTx) return this.#callInTransaction(run, definition, value);
 				return run.callHandler(() =>
 					run.chunk ? run.chunk.join(run, value, job) : handle(value, job),
@@ -503,13 +505,8 @@ export class JobRunner {
 		const name = run.name ?? '';
 		if (!this.unhandledNames.has(name) && this.unhandledNames.size < MAX_UNHANDLED_NAMES) {
 			this.unhandledNames.add(name);
-			const reason = `no handler for jobs named "${name}"`;
-			this.#log.job(
-				'warn',
-				run,
-				`was released for other workers: ${reason}. Check the job name, or register a ` +
-					'handler with worker.handle()',
-			);
+			const reason = this.#definitions.explainMissing(run);
+			this.#log.job('warn', run, `was released for other workers: ${reason}`);
 		}
 		this.results.releaseUnhandled(run);
 		run.end('released');

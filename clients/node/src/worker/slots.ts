@@ -21,6 +21,17 @@ const MAX_QUEUE_NAMES = 1000; // the server's limit for one claim
 export const matchesQueue = (name: string, queue: string) =>
 	name === queue || (name.endsWith('*') && queue.startsWith(name.slice(0, -1)));
 
+// Returns whether two queue names or patterns have a queue in common.
+export const overlaps = (a: string, b: string) => matchesQueue(a, b) || matchesQueue(b, a);
+
+// Returns the queues to process for these definitions, without those that a pattern already covers.
+export function queuesOf(definitions: { queue: string }[]): string[] {
+	const names = [...new Set(definitions.map(({ queue }) => queue))];
+	return names.filter(
+		(name) => !names.some((other) => other !== name && matchesQueue(other, name)),
+	);
+}
+
 // Validates a worker's queues, and returns a map from each name or pattern to its concurrency.
 export function parseQueueLimits(queues: Record<string, number> | undefined): Map<string, number> {
 	if (typeof queues !== 'object' || queues === null || Symbol.iterator in queues) {

@@ -24,8 +24,6 @@ const HAS_TX_MARKER_SQL = "current_setting('jobq_worker.tx', true) = 'on'";
 const TX_ENDED_MESSAGE =
 	'a transactional handler must not commit or roll back its transaction. The job is not ' +
 	'retried, because that could repeat its writes';
-const SWALLOWED_SUSPENSION_MESSAGE =
-	'a transactional handler caught Suspended and returned: rethrow that error instead';
 const ROLLED_BACK_MESSAGE =
 	"the handler's transaction was rolled back, because one of its statements had failed";
 const MAX_TX_ATTEMPTS = 4;
@@ -107,7 +105,7 @@ async function withPoolTransaction(
 }
 
 // One execution of a transactional handler. It replaces the worker's ResultWriter for that job, so
-// that steps and waits commit or roll back together with the handler's writes.
+// that steps and child jobs commit or roll back together with the handler's writes.
 class JobTransaction implements JobWriter {
 	#db: Connection;
 	#results;
@@ -211,10 +209,8 @@ class JobTransaction implements JobWriter {
 		{ canDefer }: { canDefer: boolean },
 	): Promise<HandlerStatus> {
 		run.finishingInTx = false;
-		let hasReturned = false;
 		try {
 			const value = await handler(this.#db, this);
-			hasReturned = true;
 			await this.#inTurn(() => this.#lockJob(run, { isLast: true }));
 			run.finishingInTx = true;
 			const result = encodeResult(run, value, this.#log);
@@ -237,11 +233,10 @@ class JobTransaction implements JobWriter {
 			// Otherwise, the driver would send a stray ROLLBACK.
 			if (this.#abandoned) return new Promise(() => {});
 			if (await this.#hasEnded()) throw new Discard(TX_ENDED_MESSAGE);
-			const isSuspension = run.state === 'suspending' && isRunEnded(error);
-			if (isSuspension && !hasReturned) return run.outcome as 'suspended' | 'cancelled';
-			const failure = isSuspension ? new Error(SWALLOWED_SUSPENSION_MESSAGE) : error;
-			if (run.scopes.hasRunningSteps) await this.#outlastSteps(run, failure);
-			throw failure;
+			const hasContinued = run.state === 'suspending' && isRunEnded(error);
+			if (hasContinued) return run.outcome as 'suspended' | 'cancelled';
+			if (run.scopes.hasRunningSteps) await this.#outlastSteps(run, error);
+			throw error;
 		}
 	}
 

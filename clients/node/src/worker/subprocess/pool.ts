@@ -66,7 +66,8 @@ function deserializeResult(result: SerializedResult | null): unknown {
 const internals = (job: Job) => (job as RunningJob)[INTERNALS];
 
 function pickJobFields(job: Job): JobFields {
-	return Object.fromEntries(JOB_FIELDS.map((name) => [name, job[name]])) as JobFields;
+	const fields = Object.fromEntries(JOB_FIELDS.map((name) => [name, job[name]]));
+	return { ...fields, checkpoint: internals(job).storedCheckpoint } as JobFields;
 }
 
 function childExecArgv() {

@@ -9,14 +9,13 @@ import type { JobFields, JobStore, ProcessSettings } from '../../job/running-job
 import type { SerializedResult } from '../../job/step-result';
 import type { SerializedError } from './error-serialization';
 
-// The properties of a job that are copied to the child.
+// The properties of a job that are copied to the child as they are.
 export const JOB_FIELDS: (keyof JobFields)[] = [
 	'id',
 	'token',
 	'name',
 	'queue',
 	'payload',
-	'checkpoint',
 	'round',
 	'attempt',
 	'maxAttempts',
