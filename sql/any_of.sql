@@ -49,7 +49,10 @@ SELECT jobq.enqueue('q', '"early"') > 0 AS enqueued;
 SELECT jobq.signal(id('early'), 'b', '1');
 SELECT jobq.signal(id('early'), 'c', '2'), jobq.signal(id('early'), 'a', '3');
 SELECT take('q');
+-- The warning about unread signals has the job ID, which varies.
+\set VERBOSITY sqlstate
 SELECT any_of('early', 'a', '{a,b,c,d}'), signals('early'), done('early');
+\set VERBOSITY default
 
 -- Signals sent after the deadline do not satisfy the wait, even if no worker has seen the timeout
 -- yet.

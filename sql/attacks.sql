@@ -171,7 +171,7 @@ SELECT jobq.progress(job_id, token, '"secret"'), jobq.fail(job_id, token, 'secre
 SET ROLE regress_jobq_producer;
 SELECT left(outcome('SELECT jobq.cancel(' || :job || ')'), 5) AS cancel, (SELECT count(*) FROM jobq.job(:job)) AS seen,
 	(SELECT count(*) FROM jobq.jobs) AS jobs, jobq.find_job('shop', 'k') = :job AS found;
-SELECT jobq.enqueue('shop', '"replaced"', unique_key => 'k', on_conflict => 'replace') = :job AS replaced;
+SELECT jobq.enqueue('shop', '"replaced"', unique_key => 'k', on_conflict => 'replace') AS job \gset
 SELECT j.payload, j.state, explanation(:job) || j::text ~ 'secret' AS leaks FROM jobq.job(:job) j;
 SELECT jobq.cancel(:job);
 

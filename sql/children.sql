@@ -81,7 +81,10 @@ SELECT awaited('parent', :'ab');
 SELECT take('kids');
 SELECT done('a', '10');
 SELECT take('q');
+-- The warning about unread signals has the job ID, which varies.
+\set VERBOSITY sqlstate
 SELECT awaited('parent', :'ab'), done('parent');
+\set VERBOSITY default
 
 -- A suspended parent does not count against the concurrency limit. Children default to their
 -- parent's queue.

@@ -55,7 +55,10 @@ SELECT jobq.signal(jobq.enqueue('brief'), 'address', '"secret"');
 SELECT job_id, token FROM jobq.dequeue('brief') \gset
 SELECT jobq.test_clock('32 days') > now();
 CALL becomes_true('SELECT EXISTS (SELECT FROM jobq_internal.dead_letter)');
+-- The warning about unread signals has the job ID, which varies.
+\set VERBOSITY sqlstate
 SELECT jobq.complete(:job_id, :token), traces();
+\set VERBOSITY default
 
 -- If a job's row was deleted manually, drop_queue() and purging "lost" jobs erase its remaining
 -- data.

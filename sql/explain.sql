@@ -47,7 +47,7 @@ SELECT status FROM jobq.delete_jobs(ARRAY[:snoozed]);
 SELECT jobq.enqueue('q', max_attempts => 2) AS job \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.fail(:job, :token, repeat('é', 300));
-SELECT length(why(:job)) - length(repeat('é', 200)) AS rest, left(why(:job), 73);
+SELECT length(why(:job)) - length(repeat('é', 200)) AS rest, left(why(:job), 90);
 SELECT run_now(ARRAY[:job]);
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.complete(:job, :token, '1');

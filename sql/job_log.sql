@@ -33,12 +33,11 @@ SELECT jobq.log(job_id, token, '["f"]', seq => 1), jobq.complete(job_id, token) 
 SELECT lines(:job), lines(:job, 2, 2), (SELECT count(*) FROM jobq_internal.step);
 SELECT bool_and(at BETWEEN enqueued_at AND finished_at) FROM jobq.job_log(:job), jobq.job(:job);
 
--- The log survives a redrive with keep_steps => false, and a payload replacement.
+-- The log survives a redrive with keep_steps => false.
 SELECT jobq.create_queue('from', max_attempts => 1);
-SELECT jobq.enqueue('from', unique_key => 'k') AS revived \gset
+SELECT jobq.enqueue('from') AS revived \gset
 SELECT jobq.log(job_id, token, '[1]'), jobq.fail(job_id, token) FROM jobq.dequeue('from');
 SELECT jobq.redrive('from', keep_steps => false);
-SELECT jobq.enqueue('from', '2', unique_key => 'k', on_conflict => 'replace') = :revived;
 SELECT jobq.log(job_id, token, '[2]'), jobq.complete(job_id, token) FROM jobq.dequeue('from');
 SELECT lines(:revived);
 

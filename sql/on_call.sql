@@ -9,18 +9,19 @@
 \o /dev/null
 
 SELECT jobq.create_queue(q, lease => '10 days') FROM unnest('{audit,billing,mail,reports,video}'::text[]) q;
+SELECT jobq.alter_queue(q, max_attempts => 1) FROM unnest('{billing,reports}'::text[]) q;
 SELECT jobq.create_queue('webhooks', concurrency => 4, lease => '10 days');
 
 -- The nightly job dies.
 SELECT pass(jobq.schedule('nightly', '0 3 * * *', 'reports') - jobq.clock() + '1 s');
 CALL becomes_true($$SELECT ready = 1 FROM jobq.queues WHERE queue = 'reports'$$);
-SELECT jobq.fail(job_id, token, 'disk full', retry => false) FROM jobq.dequeue('reports');
+SELECT jobq.fail(job_id, token, 'disk full') FROM jobq.dequeue('reports');
 -- A job hangs.
 SELECT jobq.enqueue('video', '"film"');
 SELECT jobq.dequeue('video', worker => 'encoder');
 -- A dead job blocks its group.
 SELECT jobq.enqueue_many('billing', '["first", "second"]', group_keys => '{globex,globex}');
-SELECT jobq.fail(job_id, token, 'no answer', retry => false) FROM jobq.dequeue('billing', group_batch => 1);
+SELECT jobq.fail(job_id, token, 'no answer') FROM jobq.dequeue('billing', group_batch => 1);
 -- Someone pauses a queue and forgets to resume it.
 SELECT jobq.pause_queue('mail', 'for the release'), jobq.enqueue('mail', '"welcome"');
 -- A migration drops a handler.

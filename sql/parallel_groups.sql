@@ -114,7 +114,10 @@ SELECT status FROM hand, jobq.suspend(job_id, token, 'approved') WHERE job = 'a5
 SELECT * FROM backlogs;
 SELECT jobq.signal(id('a5'), 'approved');
 SELECT run_now(ARRAY[id('a1'), id('a4')]), jobq.redrive('q');
+-- The warning about unread signals has the job ID, which varies.
+\set VERBOSITY sqlstate
 CALL drain('q');
+\set VERBOSITY default
 -- An expired lease frees its slot, and the worker can still complete the job.
 SELECT fill('q', 'a', 2, prefix => 'slow');
 SELECT take('q', lease => '1 ms');

@@ -99,11 +99,6 @@ SELECT name, group_key IS NOT NULL AS grouped, waiting, resumed, shown(id) FROM 
 CALL start_waits();
 SELECT count(jobq.cancel(id)) FROM waits;
 SELECT DISTINCT name, shown(id) FROM waits ORDER BY 1;
--- Replacing a job clears its progress.
-SELECT jobq.enqueue('waits', unique_key => 'k') AS job \gset
-SELECT jobq.progress(job_id, token, '50'), jobq.release(job_id, token) FROM jobq.dequeue('waits');
-SELECT jobq.enqueue('waits', '2', unique_key => 'k', on_conflict => 'replace') = :job AS same_job;
-SELECT shown(:job);
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{waits,children}'::text[]) q;
 
 -- Rolling back restores the previous progress value.

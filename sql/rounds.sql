@@ -46,7 +46,10 @@ SELECT run_now(ARRAY[:id]);
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q');
 SELECT state, round FROM jobq.list_jobs('q');
 SELECT jobq.redrive('q', keep_steps => false), jobq.signal(:id, 'm', '1', 'a');
+-- The warning about unread signals has the job ID, which varies.
+\set VERBOSITY sqlstate
 SELECT round, jobq.complete(job_id, token) FROM jobq.dequeue('q');
+\set VERBOSITY default
 SELECT state, round, row_counts() FROM jobq.job(:id);
 SELECT jobq.rerun(:id) > :id AS rerun;
 SELECT round, jobq.complete(job_id, token) FROM jobq.dequeue('q');

@@ -40,7 +40,10 @@ SELECT jobq.alter_job(id('a'), run_at => now());
 SELECT take('work');
 SELECT suspended('a', 'paid'), suspended('a', 'never');
 SELECT jobq.signal(id('a'), 'never');
+-- The warning about unread signals has the job ID, which varies.
+\set VERBOSITY sqlstate
 SELECT take('work'), done('a');
+\set VERBOSITY terse
 SELECT count(*) AS left FROM jobq_internal.step;
 SELECT jobq.signal(id('a'), 'more');
 
@@ -72,7 +75,10 @@ SELECT jobq.redrive('work');
 SELECT take('work'), suspended('b', 'late'), suspended('b', 'after death');
 SELECT failed('b', retry => false), jobq.redrive('work', keep_steps => false);
 SELECT name, wait FROM jobq.signals ORDER BY at;
+-- The warning about unread signals has the job ID, which varies.
+\set VERBOSITY sqlstate
 SELECT take('work'), done('b');
+\set VERBOSITY terse
 
 -- A suspended job is cancelled immediately. If cancellation was already requested, suspend()
 -- cancels the job.
@@ -116,7 +122,10 @@ SELECT count(*) FILTER (WHERE jobq.signal(id('e'), 'n', unique_key => n::text) =
 SELECT outcome($$SELECT jobq.signal(id('e'), 'one more')$$), jobq.signal(id('e'), 'n', unique_key => '7');
 SELECT count(suspended('e', 'w' || n, '0')) AS waits FROM generate_series(1, 2000) n;
 SELECT outcome($$SELECT suspended('e', 'one more')$$), suspended('e', 'w1');
+-- The warning about unread signals has the job ID, which varies.
+\set VERBOSITY sqlstate
 SELECT done('e');
+\set VERBOSITY terse
 
 -- An in-database handler can use steps and waits, and does not repeat a saved step when it resumes.
 CREATE TABLE done_parts (part text);

@@ -90,11 +90,11 @@ BEGIN;
 SELECT jobq.enqueue('work', '4', name => 'first', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT name, state, payload FROM jobq.job(:d);
 ROLLBACK;
--- Replacing resets the attempts and failures, since they applied to the old content.
+-- A job that has run is cancelled, so that the new content gets a new idempotency key.
 SELECT jobq.fail(:d, :t, 'no', '1 h');
-SELECT jobq.enqueue('work', '5', name => 'first', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
-SELECT name, state, payload, attempt, failures FROM jobq.job(:d);
-SELECT jobq.cancel(:d);
+SELECT jobq.enqueue('work', '5', name => 'first', unique_key => 'd', on_conflict => 'replace') AS newer \gset
+SELECT name, state, payload, attempt FROM jobq.jobs WHERE job_id IN (:d, :newer) ORDER BY job_id;
+SELECT jobq.cancel(:newer);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');
 
 -- unique_for throttles a key by reserving it from the time of the enqueue, even after the job

@@ -62,6 +62,7 @@ typedef struct RedriveState
 	const text *error_kind; /* filter by error kind, or NULL for all */
 	bool discard_steps;
 	int nkey_conflicts; /* number of jobs skipped because of unique key conflicts */
+	int64 ntoo_old;     /* number of jobs skipped because they died too long ago */
 
 	/* True if the job just inserted must wait for an active job with the same unique key. */
 	bool last_job_pending;
@@ -166,6 +167,7 @@ build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOri
 	slot_copy_attr(job, Anum_job_created, dead, Anum_dead_letter_created);
 	slot_set(job, Anum_job_queue_id, Int32GetDatum(state->queue->id));
 	slot_copy_attr(job, Anum_job_max_attempts, dead, Anum_dead_letter_max_attempts);
+	slot_copy_attr(job, Anum_job_handler_attempts, dead, Anum_dead_letter_handler_attempts);
 	slot_copy_attr(job, Anum_job_dependent, dead, Anum_dead_letter_dependent);
 	slot_copy_attr(job, Anum_job_left_token, dead, Anum_dead_letter_left_token);
 	slot_copy_attr(job, Anum_job_priority, dead, Anum_dead_letter_priority);
@@ -322,8 +324,8 @@ redrive_row(RedriveState *state, TupleTableSlot *dead)
 }
 
 /*
- * Redrive the queue's dead letters, oldest first, skipping outdated ones. The scan is in job ID
- * order or, when filtering by error kind, in order of failure time.
+ * Redrive the queue's dead letters, oldest first, skipping those that are outdated or died too long
+ * ago. The scan is in job ID order or, when filtering by error kind, in order of failure time.
  */
 static void
 redrive_oldest(RedriveState *state)
@@ -340,7 +342,15 @@ redrive_oldest(RedriveState *state)
 	while (state->nredriven < state->limit && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (!slot_bool(scan.slot, Anum_dead_letter_outdated))
+		/* Restarting a workflow outdates its dead children, which the scan's snapshot misses. */
+		if (slot_bool(scan.slot, Anum_dead_letter_outdated) ||
+			(state->discard_steps &&
+			 !table_tuple_satisfies_snapshot(state->dead_table->rel, scan.slot, SnapshotSelf)))
+			continue;
+		if (DatumGetTimestampTz(slot_value(scan.slot, Anum_dead_letter_died)) <
+			state->tables.now - JOBQ_BULK_RETRY_USECS)
+			state->ntoo_old++;
+		else
 			redrive_row(state, scan.slot);
 	}
 	store_scan_end(&scan);
@@ -532,6 +542,12 @@ jobq_redrive(PG_FUNCTION_ARGS)
 			redrive_by_id(&state, ids[i]);
 		}
 	redrive_end(&state);
+	if (state.ntoo_old > 0)
+		ereport(NOTICE,
+				(errmsg_plural("skipped %lld job that died over %d days ago",
+							   "skipped %lld jobs that died over %d days ago", state.ntoo_old,
+							   (long long) state.ntoo_old, JOBQ_BULK_RETRY_DAYS),
+				 errhint("To retry older jobs, pass their IDs as job_ids.")));
 	if (state.nkey_conflicts > 0)
 		ereport(WARNING,
 				(errmsg("some dead jobs were not redriven because their unique keys are in "

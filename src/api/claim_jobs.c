@@ -35,7 +35,8 @@ claim_from_same_group(const ClaimRequest *request, DeliveryWriter *out)
 	GroupClaimState claim = {.queue = request->queue,
 							 .group_batch = request->group_batch,
 							 .suspect_quota = request->executor_key ? NULL : &quota,
-							 .budget = request->budget};
+							 .budget = request->budget,
+							 .handlers = request->handlers};
 	Ticket ticket;
 	int nclaimed = 0;
 

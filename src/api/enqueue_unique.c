@@ -29,7 +29,6 @@
 #include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "jobs/waiting_job.h"
-#include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
 #include "store/job_outcome.h"
 #include "store/store_failure.h"
@@ -148,12 +147,10 @@ replace_job_content(UniqueEnqueueState *state, WaitingJobLocation *location)
 	slot_getallattrs(state->old_job);
 	slot_copy_attr(row, Anum_job_created, state->old_job, Anum_job_created);
 	slot_copy_attr(row, Anum_job_after_dead, state->old_job, Anum_job_after_dead);
-	slot_copy_attr(row, Anum_job_left_token, state->old_job, Anum_job_left_token);
 	slot_copy_attr(row, Anum_job_batch, state->old_job, Anum_job_batch);
 	slot_copy_attr(row, Anum_job_dependent, state->old_job, Anum_job_dependent);
 	store_insert(state->tables.job, &row, 1);
 	store_failures_delete(state->input->id);
-	step_clear_progress(tmpl.queue, state->input->id);
 	revoke_parent_access(state->old_job, state->input->id);
 
 	location->attempt = location->ticket.attempt = 0;
@@ -189,7 +186,8 @@ replace_key_owner(UniqueEnqueueState *state, Snapshot snapshot, int64 owner_id)
 			(void) outgoing_job_lock_and_outdate(state->tables.job, state->old_job, true);
 			break;
 		case JOB_REMOVE_OK:
-			if (!steps_workflow_has_begun(queue, state->old_job))
+			/* A job that has been dequeued may have used its ID as an idempotency key. */
+			if (slot_attisnull(state->old_job, Anum_job_left_token))
 			{
 				replace_job_content(state, &location);
 				return ENQUEUE_REPLACED;

@@ -18,14 +18,37 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* Return the job's max_attempts setting, falling back to the queue's. */
+/* Return the job's max_attempts setting, falling back to its handler's and then its queue's. */
 static inline int32
 attempts_allowed(const QueueInfo *queue, TupleTableSlot *job)
 {
-	bool isnull;
-	Datum job_max = slot_datum(job, Anum_job_max_attempts, &isnull);
+	int32 limit = slot_int32_or_zero(job, Anum_job_max_attempts);
 
-	return isnull ? queue->max_attempts : DatumGetInt32(job_max);
+	if (limit == 0)
+		limit = slot_int32_or_zero(job, Anum_job_handler_attempts);
+	return limit > 0 ? limit : queue->max_attempts;
+}
+
+/* Return whose attempt limit a live or dead job has, given its two columns, for use in a message. */
+static inline const char *
+attempts_source(TupleTableSlot *row, int job_column, int handler_column)
+{
+	return slot_int32_or_zero(row, job_column) > 0       ? "job"
+		   : slot_int32_or_zero(row, handler_column) > 0 ? "handler"
+														 : "queue";
+}
+
+/*
+ * Make the functions here see the handler's limit in an active job's lease, unless that is 0. This
+ * changes only the slot's values, not its tuple.
+ */
+static inline void
+attempts_apply_lease_limit(TupleTableSlot *job, int32 handler_attempts)
+{
+	if (handler_attempts == 0)
+		return;
+	slot_getallattrs(job);
+	slot_set(job, Anum_job_handler_attempts, Int32GetDatum(handler_attempts));
 }
 
 /* Return how many attempts, up to and including "attempt", count toward the job's limit. */

@@ -65,7 +65,7 @@ job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableS
 		store_report_corrupt_job(lease->job_ids[position],
 								 "was deleted, but its lease still exists");
 	if (!slot_bool(job, Anum_job_outdated))
-		store_job_mark_left_lease(table, job, lease->token, unstarted);
+		store_job_mark_left_lease(table, job, lease, unstarted);
 	return slot_bool(job, Anum_job_outdated) || job_cancel_requested(lease, position, job);
 }
 

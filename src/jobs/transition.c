@@ -35,6 +35,7 @@
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
+#include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
 #include "store/store_failure.h"
@@ -45,9 +46,6 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
-
-/* Header added to redriven jobs and to jobs sent to a dead-letter queue; see DeadJobOrigin */
-#define ORIGIN_HEADER "jobq_origin"
 
 static void flush_history(JobTables *tables);
 
@@ -89,6 +87,7 @@ attempt_from_lease(const Lease *lease, int position)
 	attempt.number = lease->attempts[position];
 	attempt.leased_at = lease->started;
 	attempt.worker = lease->worker;
+	attempt.handler_attempts = lease->handler_attempts;
 	return attempt;
 }
 
@@ -195,14 +194,12 @@ current_attempt_number(const JobAttempt *attempt)
  */
 static TupleTableSlot *
 begin_history_row(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobOutcome outcome,
-				  const JobAttempt *attempt)
+				  const JobAttempt *attempt, const RetainedStepData *steps)
 {
 	TimestampTz expiry = timestamp_add(tables->now, queue->keep_completed);
 	TimestampTz trim_at = DT_NOEND;
 	StoreTable *history = store_history_open(tables->history, expiry, tables->now, &trim_at);
 	TupleTableSlot *slot;
-	RetainedStepData steps;
-	int64 job_id;
 
 	if (!TIMESTAMP_IS_NOEND(trim_at))
 		scheduler_request_task(TASK_TRIM_HISTORY, trim_at);
@@ -212,7 +209,6 @@ begin_history_row(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 	slot = store_insert_slot(history, tables->nhistory_buffered++);
 
 	slot_getsomeattrs(job, Natts_job);
-	job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	slot_copy_attr(slot, Anum_history_id, job, Anum_job_id);
 	slot_copy_attr(slot, Anum_history_created, job, Anum_job_created);
 	slot_copy_attr(slot, Anum_history_queue_id, job, Anum_job_queue_id);
@@ -248,16 +244,14 @@ begin_history_row(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 		slot_set(slot, Anum_history_worker, PointerGetDatum(attempt->worker));
 	if (attempt->result)
 		slot_set(slot, Anum_history_result, JsonbPGetDatum(attempt->result));
-	steps = steps_remove(queue, job_id, attempt->token, current_attempt_number(attempt),
-						 STEPS_KEEP_TIMES);
-	if (!steps.progress_isnull)
-		slot_set(slot, Anum_history_progress, steps.progress);
-	if (!steps.steps_isnull)
-		slot_set(slot, Anum_history_steps, steps.steps);
-	if (steps.has_cost)
-		slot_set(slot, Anum_history_cost, Int32GetDatum(steps.cost));
-	if (steps.log)
-		slot_set(slot, Anum_history_log, JsonbPGetDatum(steps.log));
+	if (!steps->progress_isnull)
+		slot_set(slot, Anum_history_progress, steps->progress);
+	if (!steps->steps_isnull)
+		slot_set(slot, Anum_history_steps, steps->steps);
+	if (steps->has_cost)
+		slot_set(slot, Anum_history_cost, Int32GetDatum(steps->cost));
+	if (steps->log)
+		slot_set(slot, Anum_history_log, JsonbPGetDatum(steps->log));
 	return slot;
 }
 
@@ -325,26 +319,28 @@ transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 				  const JobAttempt *attempt)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
+	RetainedStepData steps;
 	bool failed;
 
 	if (!delete_job_row(tables, job, attempt->lease_expired ? 0 : attempt->token))
 		return false;
+	attempts_apply_lease_limit(job, attempt->handler_attempts);
 	/* A redriven job has an origin header, and may have failures from before the redrive. */
 	failed = job_has_header(job, Anum_job_headers, ORIGIN_HEADER) ||
 			 may_have_failure_rows(outcome, attempt);
+	steps = steps_remove(queue, job_id, attempt->token, current_attempt_number(attempt),
+						 queue->keep_completed != 0 ? STEPS_KEEP_TIMES : STEPS_DISCARD);
+	if (steps.unread_signals != NIL && outcome == OUTCOME_COMPLETED)
+		signals_report_unread(queue, job_id, attempt->number, &steps);
 	if (queue->keep_completed != 0)
 	{
-		TupleTableSlot *history = begin_history_row(tables, queue, job, outcome, attempt);
+		TupleTableSlot *history = begin_history_row(tables, queue, job, outcome, attempt, &steps);
 
 		move_failures(history, Anum_history_failures, job_id, failed);
 		finish_history_row(tables);
 	}
-	else
-	{
-		(void) steps_remove(queue, job_id, 0, 0, STEPS_DISCARD);
-		if (failed)
-			store_failures_delete(job_id);
-	}
+	else if (failed)
+		store_failures_delete(job_id);
 	if (outcome == OUTCOME_CANCELLED)
 		dependency_cancel_members(job_id, !slot_attisnull(job, Anum_job_after_dead));
 	record_finished_job(tables, queue, job, outcome, attempt);
@@ -381,12 +377,15 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 						 const JobAttempt *attempt)
 {
 	TupleTableSlot *job = store_insert_slot(tables->job, 0);
+	int64 job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));
+	RetainedStepData steps = {.progress_isnull = true, .steps_isnull = true};
 
 	slot_getallattrs(dead);
 	slot_copy_attr(job, Anum_job_id, dead, Anum_dead_letter_id);
 	slot_copy_attr(job, Anum_job_created, dead, Anum_dead_letter_created);
 	slot_copy_attr(job, Anum_job_queue_id, dead, Anum_dead_letter_queue_id);
 	slot_copy_attr(job, Anum_job_max_attempts, dead, Anum_dead_letter_max_attempts);
+	slot_copy_attr(job, Anum_job_handler_attempts, dead, Anum_dead_letter_handler_attempts);
 	slot_copy_attr(job, Anum_job_free_attempts, dead, Anum_dead_letter_free_attempts);
 	slot_copy_attr(job, Anum_job_timeout, dead, Anum_dead_letter_timeout);
 	slot_copy_attr(job, Anum_job_group_lease, dead, Anum_dead_letter_group_lease);
@@ -406,18 +405,21 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 	ExecStoreVirtualTuple(job);
 	xact_add_to_counter(queue, COUNT_DEAD, -1);
 	outcome_record_revival(queue, dead);
-	if (queue->keep_completed != 0)
-	{
-		TupleTableSlot *history = begin_history_row(tables, queue, job, OUTCOME_COMPLETED, attempt);
-
-		slot_copy_attr(history, Anum_history_failures, dead, Anum_dead_letter_failures);
-		slot_copy_attr(history, Anum_history_log, dead, Anum_dead_letter_log);
-		flush_history(tables); /* the source slots are about to be reused */
-	}
 	/* Delete the job's signals here, because steps_remove() doesn't do that for dead jobs. */
 	CommandCounterIncrement();
-	store_steps_extract(DatumGetInt64(slot_value(job, Anum_job_id)), 0, 0, STEPS_DISCARD,
-						&(RetainedStepData) {0});
+	store_steps_extract(job_id, 0, 0, STEPS_KEEP_TIMES, &steps);
+	if (!slot_attisnull(dead, Anum_dead_letter_log))
+		steps.log = DatumGetJsonbP(slot_value(dead, Anum_dead_letter_log));
+	if (steps.unread_signals != NIL)
+		signals_report_unread(queue, job_id, attempt->number, &steps);
+	if (queue->keep_completed != 0)
+	{
+		TupleTableSlot *history =
+			begin_history_row(tables, queue, job, OUTCOME_COMPLETED, attempt, &steps);
+
+		slot_copy_attr(history, Anum_history_failures, dead, Anum_dead_letter_failures);
+		flush_history(tables); /* the source slots are about to be reused */
+	}
 	record_finished_job(tables, queue, job, OUTCOME_COMPLETED, attempt);
 }
 
@@ -623,6 +625,7 @@ add_dead_letter(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int at
 	slot_copy_attr(slot, Anum_dead_letter_queue_id, job, Anum_job_queue_id);
 	slot_set(slot, Anum_dead_letter_attempt, Int32GetDatum(attempts));
 	slot_copy_attr(slot, Anum_dead_letter_max_attempts, job, Anum_job_max_attempts);
+	slot_copy_attr(slot, Anum_dead_letter_handler_attempts, job, Anum_job_handler_attempts);
 	slot_copy_attr(slot, Anum_dead_letter_priority, job, Anum_job_priority);
 	slot_copy_attr(slot, Anum_dead_letter_timeout, job, Anum_job_timeout);
 	slot_copy_attr(slot, Anum_dead_letter_expires, job, Anum_job_expires);

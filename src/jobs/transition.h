@@ -26,6 +26,9 @@
 #include "store/store_lease.h"
 #include "transaction/scheduler_request.h"
 
+/* Header added to redriven jobs and to jobs sent to a dead-letter queue; see DeadJobOrigin */
+#define ORIGIN_HEADER "jobq_origin"
+
 /* Tables that transitions write to. They are opened on demand and closed by transition_end(). */
 typedef struct JobTables
 {
@@ -53,6 +56,7 @@ typedef struct JobAttempt
 	int32 number;
 	TimestampTz leased_at;          /* lease start time */
 	TimestampTz handler_started_at; /* in-database handler's start time, or 0 if none ran */
+	int32 handler_attempts;         /* as in Lease */
 	text *worker;
 	Jsonb *result;
 	/* True if the lease expired and this counted as a crash. The worker may still finish late. */

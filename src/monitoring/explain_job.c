@@ -149,7 +149,9 @@ describe_outcome(ExplainJobState *es)
 		case OUTCOME_DEAD:
 			add_reason(es, "state", "The job failed permanently at %s%s (reason: %s).",
 					   format_time_column(es, JOB_FINISHED),
-					   attempt > 0 ? psprintf(" on attempt %d of %d", attempt, max_attempts) : "",
+					   attempt > 0 ? psprintf(" on attempt %d of %d, the %s's limit", attempt,
+											  max_attempts, job->attempts_source)
+								   : "",
 					   job->dead_reason);
 			break;
 		case OUTCOME_DELETED:
@@ -208,9 +210,11 @@ describe_state(ExplainJobState *es, const ExplainGroupInfo *group)
 			explain_dependencies(&es->list, job, es->snapshot);
 			break;
 		case JOB_IN_LEASE:
-			add_reason(es, "state", "The job is active: %s claimed it at %s for attempt %d of %d.",
-					   format_worker_name(job->lease.worker),
-					   reason_format_time(job->lease.started), attempt, max_attempts);
+			add_reason(
+				es, "state",
+				"The job is active: %s claimed it at %s for attempt %d of %d, the %s's limit.",
+				format_worker_name(job->lease.worker), reason_format_time(job->lease.started),
+				attempt, max_attempts, job->attempts_source);
 			break;
 		case JOB_IS_LOST:
 			add_reason(es, "damaged",
@@ -285,6 +289,10 @@ describe_lease(ExplainJobState *es)
 				   "Its lease expired at %s. The job will be reclaimed unless the worker finishes"
 				   " it first.",
 				   reason_format_time(until));
+	if (!TIMESTAMP_IS_NOEND(es->job->lease.deadline))
+		add_reason(es, "timeout", "It times out at %s, because of the %s's timeout.",
+				   reason_format_time(es->job->lease.deadline),
+				   store_lease_timeout_source(&es->job->lease, es->job->slot));
 }
 
 /* Describe the job's lease, its previous attempts, and what will happen to it next. */
@@ -301,9 +309,9 @@ describe_details(ExplainJobState *es)
 			 !job->suspended)
 		describe_unused_attempts(es);
 	else if (is_waiting(es) && get_int_column(es, JOB_ATTEMPT) > 0)
-		add_reason(es, "attempts", "It has used %d of %d attempt%s.",
+		add_reason(es, "attempts", "It has used %d of %d attempt%s, the %s's limit.",
 				   get_int_column(es, JOB_ATTEMPT), get_int_column(es, JOB_MAX_ATTEMPTS),
-				   get_int_column(es, JOB_MAX_ATTEMPTS) == 1 ? "" : "s");
+				   get_int_column(es, JOB_MAX_ATTEMPTS) == 1 ? "" : "s", job->attempts_source);
 	if (job->location == JOB_IN_LEASE &&
 		job_cancel_requested(&job->lease, job->lease_index, job->slot))
 		add_reason(

@@ -365,9 +365,14 @@ load_live_job(JobInfo *info, Snapshot snapshot)
 			set_value(info, JOB_ATTEMPT, Int32GetDatum(last_failed_attempt));
 	}
 	else if (find_lease(info, snapshot))
+	{
 		set_state(info, JOB_IN_LEASE, "active");
+		attempts_apply_lease_limit(info->slot, info->lease.handler_attempts);
+	}
 	else
 		info->location = JOB_IS_LOST;
+	info->attempts_source =
+		attempts_source(info->slot, Anum_job_max_attempts, Anum_job_handler_attempts);
 	if (info->queue)
 	{
 		int32 attempt = DatumGetInt32(info->values[JOB_ATTEMPT]);
@@ -392,10 +397,14 @@ set_dead_letter_columns(JobInfo *info)
 		Anum_dead_letter_crashes, Anum_dead_letter_cost, Anum_dead_letter_round);
 	info->enqueued_by = slot_text(info->slot, Anum_dead_letter_enqueued_by);
 	copy_column(info, JOB_ATTEMPT, Anum_dead_letter_attempt);
+	info->attempts_source = attempts_source(info->slot, Anum_dead_letter_max_attempts,
+											Anum_dead_letter_handler_attempts);
 	if (info->queue)
 	{
 		int32 job_max_attempts = slot_int32_or_zero(info->slot, Anum_dead_letter_max_attempts);
 
+		if (job_max_attempts == 0)
+			job_max_attempts = slot_int32_or_zero(info->slot, Anum_dead_letter_handler_attempts);
 		set_value(
 			info, JOB_MAX_ATTEMPTS,
 			Int32GetDatum((job_max_attempts > 0 ? job_max_attempts : info->queue->max_attempts) +
@@ -694,7 +703,7 @@ jobq_live_state(PG_FUNCTION_ARGS)
 
 /*
  * _is_retryable(job_id): return true if the job is waiting out a retry backoff, or is a dead job
- * that has not been cancelled or replaced.
+ * that a bulk redrive would select.
  */
 PG_FUNCTION_INFO_V1(jobq_is_retryable);
 Datum
@@ -713,7 +722,9 @@ jobq_is_retryable(PG_FUNCTION_ARGS)
 		retryable = store_failure_has_retry_at(GetActiveSnapshot(), job->id,
 											   DatumGetTimestampTz(job->values[JOB_RUN_AT]));
 	else
-		retryable = job->outcome == OUTCOME_DEAD && !DatumGetBool(job->values[JOB_OUTDATED]);
+		retryable =
+			job->outcome == OUTCOME_DEAD && !DatumGetBool(job->values[JOB_OUTDATED]) &&
+			DatumGetTimestampTz(job->values[JOB_FINISHED]) >= clock_now() - JOBQ_BULK_RETRY_USECS;
 	job_info_free(job);
 	PG_RETURN_BOOL(retryable);
 }

@@ -72,13 +72,14 @@ typedef struct JobInfo
 	const text *enqueued_by; /* NULL if enqueued by a queue manager or by jobq itself */
 	Datum values[NUM_JOB_COLUMNS];
 	bool nulls[NUM_JOB_COLUMNS];
-	TupleTableSlot *slot;     /* the job's tuple, or NULL; values[] points into it */
-	Ticket ticket;            /* valid if the job is ready, delayed or pending */
-	BacklogRow backlog_row;   /* valid if the job is in a group backlog */
-	TransactionId locker_xid; /* other transaction locking the ticket or backlog row, if any */
-	Lease lease;              /* valid if the job is active */
-	int lease_index;          /* the job's position in the lease */
-	const char *dead_reason;  /* dead_letter.reason, if the job is dead */
+	TupleTableSlot *slot;        /* the job's tuple, or NULL; values[] points into it */
+	Ticket ticket;               /* valid if the job is ready, delayed or pending */
+	BacklogRow backlog_row;      /* valid if the job is in a group backlog */
+	TransactionId locker_xid;    /* other transaction locking the ticket or backlog row, if any */
+	Lease lease;                 /* valid if the job is active */
+	int lease_index;             /* the job's position in the lease */
+	const char *attempts_source; /* see attempts_source(); NULL if the job is in the history */
+	const char *dead_reason;     /* dead_letter.reason, if the job is dead */
 } JobInfo;
 
 extern JobInfo *job_info_find(int64 id, Snapshot snapshot);

@@ -194,3 +194,33 @@ problem_check_open_batches(ProblemScan *scan)
 		set_problem_details(scan, i);
 	}
 }
+
+/* Report up to 10 jobs per queue that have no room for another signal. */
+void
+problem_check_full_inboxes(ProblemScan *scan)
+{
+	static SpiStatement query = {
+		.sql = "SELECT q.name, f.job_id::text, 1::bigint, f.since, f.job_id, f.unread"
+			   " FROM jobq_internal.queue q CROSS JOIN LATERAL (SELECT i.job_id, m.*"
+			   " FROM (SELECT job_id FROM jobq_internal.step WHERE queue_id = q.id AND kind = 'i'"
+			   " LIMIT 100) i CROSS JOIN LATERAL (SELECT max(at) AS since,"
+			   " count(*) FILTER (WHERE wait IS NULL) AS unread FROM jobq_internal.step"
+			   " WHERE job_id = i.job_id AND kind = 'm'"
+			   " HAVING count(*) >= " CppAsString2(JOBQ_MAX_SIGNALS) ") m LIMIT 10) f"
+																	 " WHERE q.id = ANY ($1)",
+		.expected = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
+	uint64 n = run_problem_query(scan, &query, scan->now);
+
+	for (uint64 i = 0; i < n; i++)
+	{
+		reason_add(
+			&scan->list, "full_inbox",
+			"Job %s in queue \"%s\" has reached the limit of %d signals, with " INT64_FORMAT
+			" unread, so signal() fails. The job has to read them and call continue_as_new().",
+			spi_text(i, 2), spi_text(i, 1), JOBQ_MAX_SIGNALS, spi_int64(i, 6));
+		set_problem_details(scan, i);
+		last_problem(scan)->job_id = spi_int64(i, 5);
+	}
+}

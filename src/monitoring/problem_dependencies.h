@@ -7,5 +7,6 @@
 extern void problem_check_stuck_jobs(ProblemScan *scan);
 extern void problem_check_dependency_cycles(ProblemScan *scan);
 extern void problem_check_open_batches(ProblemScan *scan);
+extern void problem_check_full_inboxes(ProblemScan *scan);
 
 #endif

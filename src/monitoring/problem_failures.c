@@ -137,6 +137,28 @@ problem_check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 	spi_end(&scan->scope);
 }
 
+/* Add a dead_jobs problem without a fix. "details" continues the message's first sentence. */
+static void
+add_dead_jobs_problem(ProblemScan *scan, const char *queue, const ErrorSummary *cause,
+					  const char *details)
+{
+	Reason *problem;
+
+	reason_add(&scan->list, "dead_jobs", "%s%d job%s in queue \"%s\" failed permanently%s.",
+			   cause->capped ? "At least " : "", cause->njobs, cause->njobs == 1 ? "" : "s", queue,
+			   details);
+	problem = last_problem(scan);
+	reason_append_error(problem, cause->error);
+	problem->queue = queue;
+	problem->key = psprintf(INT64_FORMAT, cause->latest_job_id);
+	problem->job_id = cause->latest_job_id;
+	problem->error = cause->mixed_kinds ? NULL : cause->error;
+	problem->njobs = cause->njobs;
+	problem->since = cause->first_failed_at;
+	problem->last_at = cause->last_failed_at;
+	problem->more_jobs = cause->capped;
+}
+
 /*
  * Add a dead_jobs problem for one ErrorSummary. The suggested redrive() call normally lists the job
  * IDs, but if there are too many, it selects jobs by error kind instead. A summary that covers
@@ -148,16 +170,14 @@ report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary 
 {
 	const char *queue = stats->queue->name;
 	StringInfoData ids;
-	Reason *problem;
 
-	reason_add(&scan->list, "dead_jobs", "%s%d job%s in queue \"%s\" failed permanently%s%s.",
-			   cause->capped ? "At least " : "", cause->njobs, cause->njobs == 1 ? "" : "s", queue,
-			   cause->mixed_kinds ? " with various errors" : "",
-			   cause->nids == 0
-				   ? " and expired. To finish the work, pass the job IDs to redrive(). Otherwise,"
-					 " delete the jobs"
-				   : "");
-	reason_append_error(last_problem(scan), cause->error);
+	add_dead_jobs_problem(
+		scan, queue, cause,
+		psprintf("%s%s", cause->mixed_kinds ? " with various errors" : "",
+				 cause->nids == 0
+					 ? " and expired. To finish the work, pass the job IDs to redrive()."
+					   " Otherwise, delete the jobs"
+					 : ""));
 	initStringInfo(&ids);
 	for (int i = 0; i < cause->nids; i++)
 	{
@@ -176,15 +196,17 @@ report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary 
 					   reason_format_args("{\"queue\": %s, \"job_ids\": [%s]}",
 										  reason_quote_json(queue), ids.data));
 	pfree(ids.data);
-	problem = last_problem(scan);
-	problem->queue = queue;
-	problem->key = psprintf(INT64_FORMAT, cause->latest_job_id);
-	problem->job_id = cause->latest_job_id;
-	problem->error = cause->mixed_kinds ? NULL : cause->error;
-	problem->njobs = cause->njobs;
-	problem->since = cause->first_failed_at;
-	problem->last_at = cause->last_failed_at;
-	problem->more_jobs = cause->capped;
+}
+
+/* Add a dead_jobs problem for the jobs that a bulk redrive skips because of their age. */
+static void
+report_old_dead_jobs(ProblemScan *scan, const char *queue, const ErrorSummary *old)
+{
+	add_dead_jobs_problem(scan, queue, old,
+						  psprintf(" over %d days ago, so bulk retries skip %s. Retry by ID what"
+								   " still needs to run, and delete the rest",
+								   JOBQ_BULK_RETRY_DAYS, old->njobs == 1 ? "it" : "them"));
+	last_problem(scan)->error = NULL;
 }
 
 /*
@@ -258,7 +280,8 @@ void
 problem_check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 {
 	DeadJobScan dead_scan = {.dead_table = store_open_read(TABLE_DEAD_LETTER),
-							 .snapshot = store_get_snapshot()};
+							 .snapshot = store_get_snapshot(),
+							 .cutoff = scan->now - JOBQ_BULK_RETRY_USECS};
 	int nqueues = 0;
 
 	MemoryContextSwitchTo(scan->scope.caller_context);
@@ -275,10 +298,13 @@ problem_check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 	{
 		const QueueInfo *queue = scan->stats[i].queue;
 		ErrorSummary causes[MAX_ERROR_SUMMARIES];
+		ErrorSummary old = old_dead_jobs_summarize(&dead_scan, queue->id);
 
 		recent_dead_jobs_summarize(&dead_scan, queue->id, causes);
 		for (int c = 0; c < MAX_ERROR_SUMMARIES && causes[c].njobs > 0; c++)
 			report_dead_jobs(scan, &scan->stats[i], &causes[c]);
+		if (old.njobs > 0)
+			report_old_dead_jobs(scan, queue->name, &old);
 	}
 	store_release_snapshot(dead_scan.snapshot);
 	store_close(dead_scan.dead_table);

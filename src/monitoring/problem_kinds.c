@@ -62,6 +62,7 @@ const ProblemKind problem_kinds[] = {
 	 "Jobs are waiting for a dependency that will not complete."},
 	{"dependency_cycle", SEVERITY_WARNING, true, "Jobs have a circular dependency."},
 	{"open_batch", SEVERITY_WARNING, true, "A batch was left open."},
+	{"full_inbox", SEVERITY_WARNING, false, "A job has no room for more signals."},
 	{"lost_leases", SEVERITY_WARNING, false, NULL},
 	{"dead_rows", SEVERITY_WARNING, false, NULL},
 	{"max_queues", SEVERITY_WARNING, false, NULL},

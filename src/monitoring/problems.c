@@ -222,6 +222,7 @@ find_problems(ProblemScan *scan, bool all_queues)
 		problem_check_dependency_cycles(scan);
 		problem_check_open_batches(scan);
 	}
+	problem_check_full_inboxes(scan);
 	problem_check_unrunnable_jobs(scan);
 	problem_check_lost_jobs(scan);
 	explain_command_warnings(&scan->list, scan->queue_ids, scan->scope.caller_context);

@@ -28,7 +28,9 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
+#include "base/clock.h"
 #include "base/compat.h"
+#include "base/limits.h"
 #include "base/result.h"
 #include "base/utf8.h"
 #include "cache/queue_cache.h"
@@ -40,6 +42,12 @@
 #define MAX_QUOTED_ERROR_CHARS 200
 
 #define NUM_REASON_COLUMNS 5
+
+/* The dead job that blocks the group with this key in queue $2, or NULL. */
+#define BLOCKING_JOB_SQL(key)                                                  \
+	"(SELECT b.dead_job FROM jobq_internal.blocked_group b WHERE b.group_id =" \
+	" (SELECT max(g.id) FROM jobq_internal.job_group g"                        \
+	" WHERE g.queue_id = $2 AND g.group_key = " key "))"
 
 /*
  * Fixes that are safe to run unattended, because they only unblock jobs that were meant to run
@@ -304,33 +312,37 @@ is_safe_fix(const char *function)
 }
 
 /*
- * Return a warning if the fix retries dead jobs and could thereby duplicate or reorder work.
- * Otherwise return NULL.
+ * Return a warning if the fix retries dead jobs and could thereby duplicate or reorder work, or do
+ * work that is no longer wanted. Otherwise return NULL.
  *
  * A job in a FIFO group gets its original position back only if it is still blocking the group. We
- * check at most 1,000 dead jobs for this, so a larger redrive always gets a warning.
+ * check at most 1,000 dead jobs, so a larger redrive always gets a warning.
  */
 static const char *
 get_redrive_warning(const char *function, Datum arguments)
 {
-	static SpiStatement out_of_order_query = {
-		.sql = "SELECT FROM (SELECT d.* FROM jsonb_array_elements_text($1 -> 'job_ids') i"
-			   " CROSS JOIN LATERAL (SELECT d.id, d.group_key FROM jobq_internal.dead_letter d"
-			   " WHERE d.id = i::bigint OFFSET 0) d"
-			   " UNION ALL (SELECT d.id, d.group_key FROM jobq_internal.dead_letter d"
-			   " WHERE $1 ? 'error_kind' AND d.queue_id = $2"
-			   " AND jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE \"C\""
-			   " = $1 ->> 'error_kind' ORDER BY d.died, d.id LIMIT 1000)) d"
-			   " WHERE d.group_key IS NOT NULL AND d.id IS DISTINCT FROM"
-			   " (SELECT b.dead_job FROM jobq_internal.blocked_group b WHERE b.group_id ="
-			   " (SELECT max(g.id) FROM jobq_internal.job_group g"
-			   " WHERE g.queue_id = $2 AND g.group_key = d.group_key)) LIMIT 1",
+	static SpiStatement query = {
+		.sql = "SELECT count(*) FILTER (WHERE d.group_key IS NOT NULL AND d.id IS DISTINCT FROM " BLOCKING_JOB_SQL(
+			"d.group_key") "),"
+						   " count(*) FILTER (WHERE d.reason = 'rejected'), count(*) FILTER (WHERE d.died < $3)"
+						   " FROM (SELECT d.* FROM (SELECT jsonb_array_elements_text($1 -> 'job_ids')::bigint"
+						   " UNION ALL SELECT " BLOCKING_JOB_SQL(
+							   "($1 ->> 'group_key')") ") i (id)"
+													   " CROSS JOIN LATERAL (SELECT d.id, d.group_key, d.reason, d.died"
+													   " FROM jobq_internal.dead_letter d WHERE d.id = i.id OFFSET 0) d"
+													   " UNION ALL (SELECT d.id, d.group_key, d.reason, d.died"
+													   " FROM jobq_internal.dead_letter d"
+													   " WHERE $1 ? 'error_kind' AND d.queue_id = $2 AND d.died >= $3"
+													   " AND jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE \"C\""
+													   " = $1 ->> 'error_kind' ORDER BY d.died, d.id LIMIT 1000)) d",
 		.expected = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {JSONBOID, INT4OID}};
+		.nargs = 3,
+		.argtypes = {JSONBOID, INT4OID, TIMESTAMPTZOID}};
 	bool is_redrive = strcmp(function, "redrive") == 0;
 	const QueueInfo *queue;
+	const char *warning = NULL;
 	JsonbValue max_jobs;
+	SpiScope scope;
 
 	if (!is_redrive && strcmp(function, "unblock_group") != 0)
 		return NULL;
@@ -340,11 +352,23 @@ get_redrive_warning(const char *function, Datum arguments)
 		return NULL;
 	if (queue->dead_letter_queue != 0)
 		return DUPLICATE_WORK_WARNING;
-	if (!is_redrive || queue_is_parallel(queue))
-		return NULL;
-	if (spi_run_standalone(&out_of_order_query, (Datum[]) {arguments, Int32GetDatum(queue->id)},
-						   NULL) > 0)
-		return "Retrying may run jobs in a FIFO group out of order.";
+	spi_begin(&scope);
+	(void) spi_run(&query,
+				   (Datum[]) {arguments, Int32GetDatum(queue->id),
+							  TimestampTzGetDatum(clock_now() - JOBQ_BULK_RETRY_USECS)},
+				   NULL);
+	if (spi_int64(0, 1) > 0 && !queue_is_parallel(queue))
+		warning = "Retrying may run jobs in a FIFO group out of order.";
+	else if (spi_int64(0, 2) > 0)
+		warning =
+			"A worker gave up without retrying, so fix the cause first. A retry repeats any work"
+			" that was not saved as a step.";
+	else if (spi_int64(0, 3) > 0)
+		warning =
+			"Retrying runs a job that died over " CppAsString2(JOBQ_BULK_RETRY_DAYS) " days ago.";
+	spi_end(&scope);
+	if (warning || queue_is_parallel(queue))
+		return warning;
 	if (getKeyJsonValueFromContainer(&DatumGetJsonbP(arguments)->root, "max_jobs",
 									 strlen("max_jobs"), &max_jobs) &&
 		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(max_jobs.val.numeric))) >

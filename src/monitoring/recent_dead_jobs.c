@@ -25,13 +25,18 @@
 /* Looking up an error kind costs about as much as counting this many rows. */
 #define ERROR_KIND_LOOKUP_COST 20
 
+/* Begin a scan of the dead jobs that need attention and died in the range [from, until). */
 static void
-begin_scan(StoreScan *scan, const DeadJobScan *search, int32 queue_id)
+begin_scan(StoreScan *scan, const DeadJobScan *search, int32 queue_id, TimestampTz from,
+		   TimestampTz until)
 {
-	ScanKeyData key;
+	ScanKeyData keys[3];
 
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
-	store_scan_begin(scan, search->dead_table, INDEX_DEAD_LETTER_OPEN, search->snapshot, &key, 1);
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_TIMESTAMPTZ_GE,
+				TimestampTzGetDatum(from));
+	ScanKeyInit(&keys[2], 2, BTLessStrategyNumber, F_TIMESTAMPTZ_LT, TimestampTzGetDatum(until));
+	store_scan_begin(scan, search->dead_table, INDEX_DEAD_LETTER_OPEN, search->snapshot, keys, 3);
 }
 
 /* Return true if the queue has any dead job that needs attention, even one in excluded_ids. */
@@ -41,7 +46,7 @@ recent_dead_jobs_exist(const DeadJobScan *search, int32 queue_id)
 	StoreScan scan;
 	bool found;
 
-	begin_scan(&scan, search, queue_id);
+	begin_scan(&scan, search, queue_id, DT_NOBEGIN, DT_NOEND);
 	found = store_scan_prev(&scan);
 	store_scan_end(&scan);
 	return found;
@@ -127,7 +132,7 @@ count_recent_dead_jobs(const DeadJobScan *search, int32 queue_id, List **kinds)
 	StoreScan scan;
 	int n = 0;
 
-	begin_scan(&scan, search, queue_id);
+	begin_scan(&scan, search, queue_id, search->cutoff, DT_NOEND);
 	while (n <= search->max_recent_jobs && store_scan_prev(&scan))
 		if (dead_job_needs_attention(search, scan.slot) && n++ < search->max_recent_jobs)
 			summary_add_job(search, find_or_add_summary(search, kinds, scan.slot), scan.slot);
@@ -142,18 +147,20 @@ count_recent_dead_jobs(const DeadJobScan *search, int32 queue_id, List **kinds)
 static int
 count_error_kind(const DeadJobScan *search, int32 queue_id, ErrorSummary *summary)
 {
-	ScanKeyData keys[3];
+	ScanKeyData keys[4];
 	StoreScan scan;
 	int rows = 0;
 
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
 	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_TEXTEQ,
 				CStringGetTextDatum(summary->error_kind));
-	ScanKeyInit(&keys[2], 3, BTLessEqualStrategyNumber, F_TIMESTAMPTZ_LE,
+	ScanKeyInit(&keys[2], 3, BTGreaterEqualStrategyNumber, F_TIMESTAMPTZ_GE,
+				TimestampTzGetDatum(search->cutoff));
+	ScanKeyInit(&keys[3], 3, BTLessEqualStrategyNumber, F_TIMESTAMPTZ_LE,
 				TimestampTzGetDatum(summary->njobs > 0 ? summary->last_failed_at : DT_NOEND));
 	summary->njobs = summary->nids = 0;
 	summary->ids_truncated = false;
-	store_scan_begin(&scan, search->dead_table, INDEX_DEAD_LETTER_ERROR, search->snapshot, keys, 3);
+	store_scan_begin(&scan, search->dead_table, INDEX_DEAD_LETTER_ERROR, search->snapshot, keys, 4);
 	while (store_scan_prev(&scan) && rows++ < search->max_jobs_per_error_kind)
 		if (dead_job_needs_attention(search, scan.slot))
 			summary_add_job(search, summary, scan.slot);
@@ -164,7 +171,7 @@ count_error_kind(const DeadJobScan *search, int32 queue_id, ErrorSummary *summar
 		summary->ids_truncated = true;
 		summary->first_failed_at = 0;
 		store_scan_begin(&scan, search->dead_table, INDEX_DEAD_LETTER_ERROR, search->snapshot, keys,
-						 2);
+						 3);
 		for (int i = 0; i < rows && summary->first_failed_at == 0 && store_scan_next(&scan); i++)
 			if (dead_job_needs_attention(search, scan.slot))
 				summary->first_failed_at = get_failure_time(scan.slot);
@@ -254,7 +261,7 @@ merge_summaries(const DeadJobScan *search, ErrorSummary *into, const ErrorSummar
 	}
 }
 
-/* Summarize a queue's dead jobs by error kind. Results point into the current memory context. */
+/* Summarize a queue's recent dead jobs by error kind, in the current memory context. */
 void
 recent_dead_jobs_summarize(const DeadJobScan *search, int32 queue_id,
 						   ErrorSummary summaries[MAX_ERROR_SUMMARIES])
@@ -284,4 +291,30 @@ recent_dead_jobs_summarize(const DeadJobScan *search, int32 queue_id,
 		rest->capped = true;
 		rest->first_failed_at = 0;
 	}
+}
+
+/* Summarize a queue's old dead jobs, whatever their errors. The result lists no IDs. */
+ErrorSummary
+old_dead_jobs_summarize(const DeadJobScan *search, int32 queue_id)
+{
+	DeadJobScan without_ids = *search;
+	ErrorSummary summary = {0};
+	StoreScan scan;
+	int rows = 0;
+
+	without_ids.max_recent_jobs = 0;
+	begin_scan(&scan, search, queue_id, DT_NOBEGIN, search->cutoff);
+	while (store_scan_prev(&scan) && rows++ < search->max_jobs_per_error_kind)
+		if (dead_job_needs_attention(search, scan.slot))
+			summary_add_job(&without_ids, &summary, scan.slot);
+	store_scan_end(&scan);
+	summary.capped = rows > search->max_jobs_per_error_kind;
+	if (summary.capped)
+	{
+		begin_scan(&scan, search, queue_id, DT_NOBEGIN, search->cutoff);
+		if (store_scan_next(&scan))
+			summary.first_failed_at = get_failure_time(scan.slot);
+		store_scan_end(&scan);
+	}
+	return summary;
 }

@@ -14,7 +14,8 @@ typedef struct DeadJobScan
 {
 	StoreTable *dead_table;
 	Snapshot snapshot;
-	int max_recent_jobs;         /* number of recent dead jobs to read in the first pass */
+	TimestampTz cutoff;  /* jobs that died before this are old, and are counted separately */
+	int max_recent_jobs; /* number of recent dead jobs to read in the first pass */
 	int max_jobs_per_error_kind; /* maximum jobs to count per error kind in the second pass */
 	const int64 *excluded_ids;   /* sorted array of job IDs to ignore */
 	int nexcluded;
@@ -38,5 +39,6 @@ typedef struct ErrorSummary
 extern bool recent_dead_jobs_exist(const DeadJobScan *search, int32 queue_id);
 extern void recent_dead_jobs_summarize(const DeadJobScan *search, int32 queue_id,
 									   ErrorSummary summaries[MAX_ERROR_SUMMARIES]);
+extern ErrorSummary old_dead_jobs_summarize(const DeadJobScan *search, int32 queue_id);
 
 #endif

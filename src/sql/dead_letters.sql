@@ -6,7 +6,7 @@ SELECT d.id, d.created, d.died, d.queue_id, d.attempt, d.max_attempts, d.priorit
 	d.expires, d.reason, d.last_error, d.name, d.group_key, d.unique_key, d.payload, d.headers,
 	d.failures, d.outdated, d.enqueued_by, d.token, d.started, d.worker, d.group_lease, d.batch,
 	d.steps, d.crashes, d.free_attempts, d.cost, d.log, d.dependent, d.awaited, d.left_token,
-	jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind
+	jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind, d.handler_attempts
 FROM jobq_internal.dead_letter d;
 COMMENT ON VIEW jobq_internal.dead_letter_kind IS
 'Internal: dead jobs with their error kinds, computed the same way as in the index.';
@@ -20,7 +20,8 @@ SELECT d.id AS job_id,
 	d.reason,
 	CASE WHEN jobq_internal.may_read(d.queue_id) THEN d.last_error END AS last_error,
 	d.attempt,
-	coalesce(d.max_attempts, q.max_attempts) + coalesce(d.free_attempts, 0) AS max_attempts,
+	coalesce(d.max_attempts, d.handler_attempts, q.max_attempts) + coalesce(d.free_attempts, 0)
+		AS max_attempts,
 	CASE WHEN jobq_internal.may_read(d.queue_id) THEN d.payload END AS payload,
 	CASE WHEN jobq_internal.may_read(d.queue_id) THEN d.headers END AS headers,
 	d.priority::int AS priority,
@@ -65,7 +66,8 @@ CREATE FUNCTION jobq._list_errors(queue text, start_after text DEFAULT NULL, max
 COMMENT ON FUNCTION jobq._list_errors IS
 'Internal: summarizes a queue''s dead jobs by error kind, in alphabetical order. Each row has the
 job count (capped at 1,000), the first and last failure times, and the latest job and its error.
-outdated is the number of counted jobs that redrive() retries only by ID.
+outdated is the number of counted jobs that redrive() retries only by ID, because they are outdated
+or died over 30 days ago.
 - start_after: The previous page''s last `next` value, or NULL for the first page.
 - max_errors: Page size, up to 1,000.
 
@@ -78,8 +80,8 @@ COMMENT ON FUNCTION jobq.redrive IS
 'Retries a queue''s dead jobs and returns how many it made ready.
 
 Arguments:
-- job_ids: Dead jobs to retry. If omitted, all that are not outdated, oldest first. NULL or an empty
-  array selects nothing.
+- job_ids: Dead jobs to retry. NULL or an empty array selects nothing. If omitted, all that died in
+  the last 30 days and are not outdated, oldest first. A notice says how many were too old.
 - error_kind: Retries only jobs with this error_kind in the dead_letters view. With job_ids, a job
   must match both; otherwise jobs are selected in the order they died. If omitted, any error
   matches. NULL selects nothing.

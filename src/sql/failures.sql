@@ -147,6 +147,6 @@ dead, completed, cancelled, expired or unfinished.';
 CREATE FUNCTION jobq._is_retryable(job_id bigint)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_is_retryable';
 COMMENT ON FUNCTION jobq._is_retryable IS
-'Internal: returns true if the job is dead and not outdated, or is waiting out the backoff after a
-failure. Returns false if it is delayed for another reason, such as a snooze, or if you cannot read
-it.';
+'Internal: returns true if the job is waiting out the backoff after a failure, or if redrive() would
+retry it without its ID. Returns false if it is delayed for another reason, such as a snooze, or if
+you cannot read it.';

@@ -174,7 +174,8 @@ FROM (
 	UNION ALL
 	-- Requeued jobs and suspected poison jobs.
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, r.attempt,
-		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
@@ -186,7 +187,8 @@ FROM (
 	UNION ALL
 	-- Jobs in a group's backlog. Their state does not depend on whether the group can run.
 	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, n.attempt,
-		j.max_attempts, j.free_attempts, nullif(n.not_before, '9999-01-01Z'),
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		nullif(n.not_before, '9999-01-01Z'),
 		NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
@@ -205,7 +207,8 @@ FROM (
 	-- count from their failure records.
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key,
 		greatest((SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id), 0),
-		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
@@ -216,7 +219,7 @@ FROM (
 		LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
 	UNION ALL
 	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, d.attempt,
-		j.max_attempts, j.free_attempts,
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
 		CASE WHEN d.visible_at < '9999-01-01Z' THEN d.visible_at END, NULL, NULL,
 		NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
@@ -234,7 +237,8 @@ FROM (
 	-- Pending jobs. A separate branch lets queries read these without scanning the delayed jobs,
 	-- and vice versa.
 	SELECT j.id, j.queue_id, 'pending', j.name, j.priority::int, j.group_key, d.attempt,
-		j.max_attempts, j.free_attempts, j.run_at, NULL, NULL, NULL,
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		j.run_at, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
@@ -247,7 +251,8 @@ FROM (
 	UNION ALL
 	-- Active jobs. The join filters out entries in job_ids that have finished or left the lease.
 	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
-		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts, j.free_attempts,
+		l.attempts[array_position(l.job_ids, j.id)],
+		coalesce(j.max_attempts, l.handler_attempts, j.handler_attempts), j.free_attempts,
 		NULL, jobq_internal.lease_expiry(l.token, l.lease_until), l.worker,
 		CASE WHEN l.session < 0 THEN jobq_internal.handler_progress(j.id, l.token) END,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
@@ -277,7 +282,8 @@ FROM (
 		LEFT JOIN jobq_internal.queue q ON q.id = h.queue_id
 	UNION ALL
 	SELECT d.id, d.queue_id, 'dead', d.name, d.priority::int, d.group_key, d.attempt,
-		d.max_attempts, d.free_attempts, NULL, NULL, d.worker, NULL,
+		coalesce(d.max_attempts, d.handler_attempts), d.free_attempts,
+		NULL, NULL, d.worker, NULL,
 		d.last_error, d.created, d.started, d.died, d.payload, d.headers,
 		NULL, d.failures, NULL, d.reason, d.outdated, d.unique_key, NULL,
 		d.enqueued_by, NULL, d.crashes, d.cost,

@@ -38,7 +38,8 @@ enum
 	Anum_job_round,
 	Anum_job_last_wait,
 	Anum_job_payload_bytes,
-	Natts_job = Anum_job_payload_bytes
+	Anum_job_handler_attempts,
+	Natts_job = Anum_job_handler_attempts
 };
 
 enum
@@ -155,7 +156,9 @@ enum
 	Anum_lease_crashes,
 	Anum_lease_holder,
 	Anum_lease_claim_id,
-	Natts_lease = Anum_lease_claim_id
+	Anum_lease_handler_attempts,
+	Anum_lease_handler_timeout,
+	Natts_lease = Anum_lease_handler_timeout
 };
 enum
 {
@@ -326,7 +329,8 @@ enum
 	Anum_dead_letter_awaited,
 	Anum_dead_letter_left_token,
 	Anum_dead_letter_round,
-	Natts_dead_letter = Anum_dead_letter_round
+	Anum_dead_letter_handler_attempts,
+	Natts_dead_letter = Anum_dead_letter_handler_attempts
 };
 enum
 {

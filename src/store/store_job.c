@@ -51,16 +51,19 @@ update_columns(StoreTable *t, TupleTableSlot *job, const ColumnUpdate *values, i
 }
 
 /*
- * Record that a job no longer belongs to the lease with this token. The update also makes lock
- * attempts fail for any transaction that read the old version of the row.
+ * Record that a job no longer belongs to this lease. The update also makes lock attempts fail for
+ * any transaction that read the old version of the row. A job that has started keeps its handler's
+ * attempt limit.
  */
 void
-store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token, bool unstarted)
+store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, const Lease *lease, bool unstarted)
 {
-	ColumnUpdate values[] = {{Anum_job_left_token, Int64GetDatum(token), false},
-							 {Anum_job_unstarted, BoolGetDatum(unstarted), false}};
+	ColumnUpdate values[] = {
+		{Anum_job_left_token, Int64GetDatum(lease->token), false},
+		{Anum_job_unstarted, BoolGetDatum(unstarted), false},
+		{Anum_job_handler_attempts, Int32GetDatum(lease->handler_attempts), false}};
 
-	update_columns(t, job, values, lengthof(values));
+	update_columns(t, job, values, lease->handler_attempts > 0 && !unstarted ? 3 : 2);
 }
 
 /*

@@ -5,6 +5,7 @@
 #include "utils/jsonb.h"
 
 #include "store/store.h"
+#include "store/store_lease.h"
 
 /* Why a worker has released a job that it could not run */
 typedef enum WorkerLacks
@@ -21,7 +22,7 @@ extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashe
 extern void store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column);
 extern void store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at);
 extern bool store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 token);
-extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token,
+extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, const Lease *lease,
 									  bool unstarted);
 extern void store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now);
 extern void store_job_set_payload(TupleTableSlot *row, Datum payload, int64 size_bound);

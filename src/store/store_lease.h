@@ -42,6 +42,8 @@ typedef struct Lease
 	int64 holder;  /* suspect_worker_hash() if the job is a suspect, else 0 */
 	/* The claim that created the lease, or 0 if the client gave no ID. See undo_claim.c. */
 	int64 claim_id;
+	int32 handler_attempts; /* the handler's max_attempts, or 0; see handler_limits.c */
+	bool handler_timeout;   /* does the deadline come from the handler's timeout? */
 	/*
 	 * Bitmask of the jobs that we can't reclaim yet, because other transactions have locked them.
 	 * Not stored in the table.
@@ -53,6 +55,15 @@ typedef struct Lease
 	 */
 	bool keep_lease_row;
 } Lease;
+
+/* Return whose timeout a job in this lease has, for use in a message. */
+static inline const char *
+store_lease_timeout_source(const Lease *lease, TupleTableSlot *job)
+{
+	return lease->handler_timeout                  ? "handler"
+		   : slot_attisnull(job, Anum_job_timeout) ? "queue"
+												   : "job";
+}
 
 /* Does the lease cover multiple jobs that finish independently? */
 static inline bool

@@ -272,6 +272,26 @@ store_log_push(JsonbInState *state, TupleTableSlot *row)
 	jsonb_push_json_element(state, DatumGetJsonbPCopy(value));
 }
 
+/* Return a finishing job's log, which may be NULL, with a nonempty array of lines added. */
+Jsonb *
+store_log_extend(Jsonb *log, int32 attempt, Jsonb *lines, TimestampTz at)
+{
+	JsonbIterator *it = log ? JsonbIteratorInit(&log->root) : NULL;
+	JsonbInState state = {0};
+	JsonbValue object;
+	LogEntry entry = {.run_number = 1};
+
+	jsonb_push(&state, WJB_BEGIN_ARRAY);
+	while (next_archived_entry(&it, &object, &entry))
+		jsonb_push_json_element(&state, JsonbValueToJsonb(&object));
+	entry.run_number += entry.attempt != 0 && entry.attempt != attempt;
+	entry.last_line += JB_ROOT_COUNT(lines);
+	entry.attempt = attempt;
+	entry.logged_at = at;
+	jsonb_push_json_element(&state, entry_to_jsonb(&entry, lines));
+	return jsonb_push_finish(&state, WJB_END_ARRAY);
+}
+
 /* Restore a dead letter's log to the step table when the job is revived. */
 void
 store_log_restore(int64 job_id, Jsonb *log)

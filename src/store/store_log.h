@@ -39,6 +39,7 @@ extern void store_log_read_live(Snapshot snapshot, int64 job_id, int64 after_lin
 extern void store_log_read_finished(Jsonb *log, int64 after_line, LogEntryCallback callback,
 									void *arg);
 extern void store_log_push(JsonbInState *state, TupleTableSlot *row);
+extern Jsonb *store_log_extend(Jsonb *log, int32 attempt, Jsonb *lines, TimestampTz at);
 extern void store_log_restore(int64 job_id, Jsonb *log);
 
 #endif

@@ -28,6 +28,7 @@
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
+#include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/jsonb.h"
@@ -473,6 +474,19 @@ retain_attempt_value(RetainedStepData *retained, char kind, TupleTableSlot *row)
 	}
 }
 
+static void
+retain_unread_signal(RetainedStepData *retained, TupleTableSlot *row)
+{
+	UnreadSignal *signal = palloc(sizeof(UnreadSignal));
+	text *name = slot_text(row, Anum_step_signal);
+	bool isnull;
+	Datum payload = slot_datum(row, Anum_step_value, &isnull);
+
+	signal->name = name ? text_to_cstring(name) : "";
+	signal->payload = isnull ? (Datum) 0 : datumCopy(payload, false, -1);
+	retained->unread_signals = lappend(retained->unread_signals, signal);
+}
+
 /*
  * Delete a finishing job's step rows, except that a dead letter keeps its signals. This transaction
  * must already have deleted the job's row.
@@ -499,6 +513,9 @@ store_steps_extract(int64 job_id, int64 token, int32 attempt, StepRetention rete
 		kind = DatumGetChar(slot_value(scan.slot, Anum_step_kind));
 		if (is_signal_kind(kind))
 		{
+			if (retention != STEPS_KEEP_ALL && kind == STEP_KIND_SIGNAL &&
+				slot_attisnull(scan.slot, Anum_step_wait))
+				retain_unread_signal(retained, scan.slot);
 			if (retention == STEPS_KEEP_TIMES &&
 				(kind == STEP_KIND_SIGNAL || kind == STEP_KIND_WAIT) &&
 				slot_attisnull(scan.slot, Anum_step_wait))

@@ -37,16 +37,23 @@ typedef enum StepRetention
 	STEPS_KEEP_ALL    /* {name: {started, at, token, result}}, for a dead letter */
 } StepRetention;
 
+typedef struct UnreadSignal
+{
+	char *name;
+	Datum payload; /* possibly toasted jsonb, or 0 if there is none */
+} UnreadSignal;
+
 /* Data from jobq_internal.step that is retained after a job finishes. */
 typedef struct RetainedStepData
 {
 	bool progress_isnull;
 	bool steps_isnull;
 	bool has_cost;
-	int32 cost;     /* the last attempt's set_cost() value */
-	Jsonb *log;     /* NULL if empty; see store_log.c */
-	Datum progress; /* jsonb */
-	Datum steps;    /* jsonb */
+	int32 cost;           /* the last attempt's set_cost() value */
+	Jsonb *log;           /* NULL if empty; see store_log.c */
+	Datum progress;       /* jsonb */
+	Datum steps;          /* jsonb */
+	List *unread_signals; /* oldest first */
 } RetainedStepData;
 
 extern bool store_steps_may_exist(int32 queue_id, int64 finished_job_id);

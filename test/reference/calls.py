@@ -241,6 +241,18 @@ def schedule(d):
 # Workers
 
 
+def handlers(d, queue):
+    """Returns a few handlers and their limits, for this queue, another one and some patterns."""
+    found = {}
+    for _ in range(d.pick(1, 2, 4)):
+        limits = given(
+            max_attempts=d.maybe(None, 70, 1, 2, 30), timeout=d.maybe("timeouts", 60, 10, 20)
+        )
+        of_queue = found.setdefault(d.pick(queue, queue, "*", f"{queue}*", "other"), {})
+        of_queue[d.pick("*", "", "n", "m")] = limits
+    return found
+
+
 @call(None, 20)
 def dequeue(d):
     a = given(
@@ -254,6 +266,7 @@ def dequeue(d):
     function = d.maybe("variants", 45, *variants) or "dequeue"
     if function == "_dequeue_any":
         a["claim_id"] = d.pick(1, 2, 3)
+        a |= given(handlers=d.maybe("settings", 80, handlers(d, a["queue"])))
     if function.endswith("dequeue_any"):
         a["queues"] = [a.pop("queue")]
     elif function == "complete_and_dequeue":

@@ -47,6 +47,8 @@ def take_step(walk, options, data, *drawn):
         walk.begin_second(drawn)
     elif options.faults and fault:
         walk.restart(restores=fault == "restore")
+    elif walk.model.having("dead") and dice.maybe("administration", 1, True):
+        walk.pass_time(31 * 24 * 60)  # rule 7
     elif minutes := dice.maybe(None, 12, 5, 5, 5, 10, 20):
         walk.pass_time(minutes)
     elif drawn:

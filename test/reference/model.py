@@ -131,6 +131,7 @@ class Job:
     expires: float = inf
     died: float = inf
     error: str | None = None  # the error that fail() reported for the last run
+    rejected: bool = False  # fail() ruled out a retry of the last run
     used_attempts: int = 0
     crashes: int = 0  # consecutive crashes
     late_token: str | None = None  # an expired token that can still finish the job (rule 4)
@@ -140,6 +141,9 @@ class Job:
     progress: object = None
     progress_at_crash: object = None  # restored by a late complete()
     place: int | None = None  # sequence number in its FIFO group
+    was_dequeued: bool = False
+    handler: dict = field(default_factory=dict)  # while it is active, its handler's limits
+    kept_attempts: int | None = None  # the handler's limit from a run that didn't complete
     first_turn: bool = True  # the job has been ready ever since it was enqueued
     # Dependencies and workflows.
     open: set = field(default_factory=set)  # unresolved dependencies
@@ -170,8 +174,7 @@ class Job:
     @property
     def takes_content(self):
         """Whether a replacing enqueue can update this job in place (rule 10)."""
-        has_begun = self.has_done_work or self.waits or self.awaits or self.starts
-        return self.phase == "waiting" and not has_begun
+        return self.phase == "waiting" and not self.was_dequeued
 
     @property
     def has_done_work(self):
@@ -251,8 +254,10 @@ class Model:
         ]
 
     def setting(self, job, name):
-        """Returns the job's own setting, falling back to the queue's (rule 6)."""
-        return getattr(job.content, name, None) or getattr(self.queues[job.queue], name)
+        """Returns the job's own setting, or else its handler's or its queue's (rule 6)."""
+        kept = job.kept_attempts if name == "max_attempts" else None
+        own = getattr(job.content, name, None)
+        return own or job.handler.get(name) or kept or getattr(self.queues[job.queue], name)
 
     def is_ordered(self, job):
         return job.group and not self.setting(job, "group_concurrency")
@@ -407,7 +412,7 @@ class Model:
 
     def crash(self, job, by_rollbacks=False):
         """Counts a crash and applies the on_crash policy (rules 5 and 17)."""
-        job.crashes, job.error = job.crashes + 1, None
+        job.crashes, job.error, job.rejected = job.crashes + 1, None, False
         job.progress, job.progress_at_crash = None, job.progress
         on_crash = self.setting(job, "on_crash")
         job.crash_was_failure = on_crash == "fail" or (
@@ -425,13 +430,16 @@ class Model:
         if not lease.jobs:
             del self.leases[lease.token]
 
-    def stop(self, job, lease, crashed=False):
+    def stop(self, job, lease, crashed=False, has_run=True):
         """Removes an uncompleted job from its lease. Returns False if that cancels the job.
 
         Any later jobs in the same group lease are released (rule 16).
         """
         behind = [self.jobs[i] for i in lease.jobs[1:]] if lease.group else []
+        if has_run and not job.content.max_attempts:
+            job.kept_attempts = job.handler.get("max_attempts", job.kept_attempts)  # rule 6
         for each in [job, *behind]:
+            each.handler = {}
             self.leave_lease(each, lease)
             if each.outdated:
                 self.finish(each, "cancelled")
@@ -448,7 +456,7 @@ class Model:
             if not self.stop(job, lease, crashed=not timed_out):
                 continue
             if timed_out:
-                job.crashes, job.error = 0, None
+                job.crashes, job.error, job.rejected = 0, None, False
                 self.failure(job)
                 continue
             self.crash(job)
@@ -702,7 +710,6 @@ class Model:
             holder.place = None
         holder.first_turn &= holder.content.group_key == content.group_key
         holder.content, holder.used_attempts, holder.crashes = content, 0, 0
-        holder.progress = None
         return holder
 
     def reserve(self, job, running, length):
@@ -815,7 +822,7 @@ class Model:
     def groups_of_suspects(self):
         return {job.group for job in self.having("ready") if job.crashes >= 2} - {None}
 
-    def dequeue(self, rows, queue, worker, max_jobs=1, lease=None, group_batch=1):
+    def dequeue(self, rows, queue, worker, max_jobs=1, lease=None, group_batch=1, handlers=None):
         """Checks the rows that the server has returned, and starts their jobs."""
         startable = self.startable(queue, worker)
         require(rows or not startable, 24, f"dequeue missed {[job.id for job in startable]}")
@@ -832,7 +839,19 @@ class Model:
                 older = other.first_turn and job.first_turn and other.created < job.created
                 overtakes = urgency > 0 or (urgency == 0 and older)
                 require(job.group or not overtakes, 10, f"{job.id} started ahead of {other.id}")
+            job.handler = self.choose_handler(job, handlers or {})
             self.start(job, row, worker, lease, group_batch)
+
+    def choose_handler(self, job, handlers):
+        """Returns the limits of the handler that a library would choose (rule 6)."""
+        patterns = [p for p in handlers if p.endswith("*") and job.queue.startswith(p[:-1])]
+        patterns = [] if job.origin else sorted(patterns, key=len, reverse=True)
+        for queue in job.queue, *patterns:
+            for name in job.content.name or "", "*":
+                if name in handlers.get(queue, ()):
+                    return handlers[queue][name]
+        own = list(handlers.get(job.queue, {}).values())
+        return own[0] if job.origin and len(own) == 1 else {}
 
     def start(self, job, row, worker, length, group_batch):
         lease = self.leases.get(row["token"])
@@ -862,6 +881,7 @@ class Model:
         require(lease.deadline == deadline, 15, "jobs in one lease have different timeouts")
         lease.jobs.append(job.id)
         job.phase, job.late_token, job.told_to_stop, job.first_turn = "active", None, False, False
+        job.was_dequeued = True
         self.starts.append(job.id)
         if job.group and not self.is_ordered(job):
             self.changed.add(job.group)  # rule 2
@@ -904,7 +924,7 @@ class Model:
             job.used_attempts -= job.crash_was_failure
         elif not self.stop(*self.held(job_id, token, in_order=True)):
             return "cancelled"
-        job.error = error
+        job.error, job.rejected = error, not retry
         if job.phase != "dead":
             job.crashes = 0
             self.failure(job, retry_in, retry)
@@ -912,7 +932,7 @@ class Model:
 
     def release(self, job_id, token, delay=0, reason=None):
         job, lease = self.held(job_id, token, in_order=True)
-        if not self.stop(job, lease):
+        if not self.stop(job, lease, has_run=delay > 0):
             return "cancelled"
         job.crashes = 0 if delay else job.crashes
         self.let_wait(job, self.now + delay)
@@ -1122,11 +1142,16 @@ class Model:
         states = [*states, *FINAL] if "completed" in states else states
         return len(self.delete_jobs([job.id for job in self.having(*states) if job.queue == queue]))
 
+    def is_old(self, job):
+        return job.died < self.now - 30 * 24 * 60
+
     def redrive(self, queue, job_ids=None, keep_steps=True, error_kind=None, max_jobs=inf):
         """Requeues dead jobs, and returns how many it requeued (rules 7 and 20)."""
         count = 0
         for job in self.having("dead"):
             if job.queue != queue or (job.outdated if job_ids is None else job.id not in job_ids):
+                continue
+            if job_ids is None and self.is_old(job):
                 continue
             if error_kind not in (None, job.error) or count >= max_jobs:
                 continue

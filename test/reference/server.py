@@ -81,9 +81,18 @@ def quoted(text):
     return f"E'{escaped}'" if "\\" in escaped else f"'{escaped}'"
 
 
+def in_minutes(handlers):
+    return {
+        name: {k: f"{v} min" if k in INTERVALS else v for k, v in limits.items()}
+        for name, limits in handlers.items()
+    }
+
+
 def literal(name, value, now):
     if name in JSON:
         return quoted(json.dumps(replaced(value, LONG_NAMES)))
+    if name == "handlers":
+        return quoted(json.dumps({LONG_NAMES.get(q, q): in_minutes(h) for q, h in value.items()}))
     if name in INTERVALS:
         return f"'{value} min'"
     if name == "run_at":

@@ -198,6 +198,10 @@ def needs_decision(model, function, arguments):
     """Returns whether problems() must print this fix commented out (rule 23)."""
     if function in ("redrive", "unblock_group"):
         jobs = [model.jobs[i] for i in arguments.get("job_ids", [])]
+        if "group_key" in arguments:
+            jobs = model.line((arguments["queue"], arguments["group_key"]))[:1]
+        if any(job.rejected or model.is_old(job) for job in jobs):
+            return True
         passed = any(model.is_ordered(job) and not model.blocks(job) for job in jobs)
         return passed or bool(model.queues[arguments["queue"]].dead_letter_queue)
     return function in DECISIONS or arguments.get("worker") == ""

@@ -69,6 +69,16 @@ my %beside = map { split / / } split /, /, $after;
 # Allow for each index being one level deeper.
 cmp_ok($beside{$_}, '<=', $alone{$_} + 8, "suspended jobs add at most 8 page reads to $_")
   for sort keys %alone;
+my (undef, undef, $warnings) = $node->psql(
+	'postgres', q{
+	SELECT jobq.create_queue('inbox');
+	SELECT jobq.enqueue('inbox') AS job \gset
+	SELECT jobq.signal(:job, name, '"secret"') FROM unnest('{a,b,a}'::text[]) name;
+	SELECT jobq.complete(job_id, token) FROM jobq.dequeue('inbox')});
+like(
+	$warnings,
+	qr/WARNING:  job \d+ in queue "inbox" completed with 3 unread signals: "a", "b"\nHINT: [^\n]+$/,
+	'one warning names the unread signals, without their payloads');
 verify_ok($node) if $suspended <= 100_000;
 $node->stop;
 done_testing();

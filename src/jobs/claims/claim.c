@@ -808,6 +808,7 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	claim.group.group_batch = request->group_batch;
 	claim.group.suspect_quota = claim.suspect_quota;
 	claim.group.budget = claim.budget;
+	claim.group.handlers = request->handlers;
 	if (must_promote_due_tickets(&claim, &from))
 		due_ticket_promote_for_claim(claim.db, claim.queue, Max(claim.max_jobs, PROMOTE_BATCH_SIZE),
 									 from, request->maintain_groups, &claim.min_own_seq);

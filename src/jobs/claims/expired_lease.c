@@ -236,7 +236,7 @@ build_expiry_error(const Lease *row, TupleTableSlot *job)
 		return cstring_to_text("lease expired");
 	return cstring_to_text(
 		psprintf("timed out after %s (%s timeout)%s", format_duration(row->deadline - row->started),
-				 slot_attisnull(job, Anum_job_timeout) ? "queue" : "job",
+				 store_lease_timeout_source(row, job),
 				 row->extended_late ? "" : ", with no recent heartbeat from the worker"));
 }
 

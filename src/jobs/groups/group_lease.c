@@ -169,6 +169,21 @@ next_job_is_non_suspect(StoreScan *scan, int64 bound)
 		   slot_int32_or_zero(scan->slot, Anum_group_backlog_crashes) < JOBQ_CRASHES_TO_SUSPECT;
 }
 
+/* Like lease_limits_for_job(), but read the job's row only if its handler may matter. */
+static LeaseLimits
+backlog_job_limits(GroupClaimState *claim, Snapshot snapshot, BacklogRow *row)
+{
+	if (claim->handlers)
+	{
+		StoreTable *job = store_ensure_open(&claim->tables.job, TABLE_JOB);
+
+		store_ensure_read_slot(job);
+		if (store_job_fetch(job, snapshot, row->job_id, &row->job_tid, job->read_slot))
+			return lease_limits_for_job(claim->handlers, claim->queue, job->read_slot);
+	}
+	return (LeaseLimits) {.timeout = row->timeout != 0 ? row->timeout : claim->queue->timeout};
+}
+
 /*
  * Claim up to "capacity" jobs from a group, removing them from its backlog and storing them in
  * jobs[]. Returns the number of jobs claimed. The caller must have deleted the group's ticket, and
@@ -176,8 +191,8 @@ next_job_is_non_suspect(StoreScan *scan, int64 bound)
  *
  * Unless we are an executor, two more rules apply. First, a suspect job gets a lease to itself, and
  * is claimed only if the worker's quota allows. We check the job rather than the ticket's lane,
- * because the group's first job may have changed. Second, a lease has only one deadline, so we stop
- * if a job's timeout differs from that of the other jobs in the lease.
+ * because the group's first job may have changed. Second, we stop if a job's LeaseLimits differ from
+ * those of the other jobs in the lease.
  */
 int
 group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ticket *jobs)
@@ -192,9 +207,9 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 	StoreScan scan;
 	TimestampTz now = clock_now();
 	int32 cost = 0; /* cost of the first job */
-	int64 lease_timeout = 0;
+	LeaseLimits lease_limits = {0};
 	int64 bound;
-	bool timeout_differs = false;
+	bool limits_differ = false;
 	int max = 1;
 	int n = 0;
 
@@ -214,7 +229,6 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 	{
 		bool starts_lease = parallel ? n % claim->group_batch == 0 : n == 0;
 		BacklogRow row;
-		int64 timeout;
 		bool suspect;
 
 		CHECK_FOR_INTERRUPTS();
@@ -225,11 +239,6 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 			break;
 		if (suspect && (n > 0 || !suspect_quota_allows(claim->suspect_quota, row.crashes)))
 			break;
-		timeout = row.timeout != 0 ? row.timeout : queue->timeout;
-		timeout_differs = timeout != lease_timeout && !starts_lease && claim->suspect_quota;
-		if (timeout_differs)
-			break;
-		lease_timeout = timeout;
 		if (n == 0 && (parallel || group_settings_may_exist(queue)))
 			turn->key = fetch_group_key_and_cost(store_ensure_open(&tables->job, TABLE_JOB),
 												 snapshot, &row, now, &cost);
@@ -238,6 +247,15 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 		if (n == 0)
 			max = max_jobs_for_turn(queue, turn, claim->group_batch);
 		max = Min(max, capacity);
+		if (max > 1 && claim->suspect_quota && !(parallel && claim->group_batch == 1))
+		{
+			LeaseLimits limits = backlog_job_limits(claim, snapshot, &row);
+
+			limits_differ = !starts_lease && !lease_limits_equal(&limits, &lease_limits);
+			if (limits_differ)
+				break;
+			lease_limits = limits;
+		}
 		if (max == 0 || store_delete(backlog, &row.tid, false) != TM_Ok)
 			break;
 		if (settings->rate.usecs_per_unit > 0 && cost > 0)
@@ -268,7 +286,7 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 	/* Peek at the next row only if the loop stopped before reading it. */
 	turn->has_next_job = parallel && n > 0 && (n == max || claim_budget_exhausted(claim->budget)) &&
 						 next_job_is_non_suspect(&scan, bound);
-	turn->has_next_job |= parallel && timeout_differs;
+	turn->has_next_job |= parallel && limits_differ;
 	store_scan_end(&scan);
 	store_release_snapshot(snapshot);
 	if (n > 0)

@@ -4,6 +4,7 @@
 
 #include "cache/queue_cache.h"
 #include "jobs/claims/claim_budget.h"
+#include "jobs/claims/handler_limits.h"
 #include "jobs/claims/suspect.h"
 #include "jobs/groups/group_backlog.h"
 #include "jobs/groups/group_settings.h"
@@ -31,10 +32,11 @@ typedef struct GroupClaimState
 	int group_batch; /* maximum number of jobs to claim from a group per turn */
 	/*
 	 * Limits the suspect jobs that the worker may claim. This is NULL for an executor, which may
-	 * put suspects and other jobs, or jobs with different timeouts, in the same lease.
+	 * put suspects and other jobs, or jobs with different limits, in the same lease.
 	 */
 	SuspectQuota *suspect_quota;
-	ClaimBudget *budget; /* NULL if unlimited */
+	ClaimBudget *budget;   /* NULL if unlimited */
+	HandlerList *handlers; /* as in ClaimRequest */
 } GroupClaimState;
 
 /*

@@ -36,6 +36,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/errcodes.h"
+#include "base/json_size.h"
 #include "base/jsonb_push.h"
 #include "base/limits.h"
 #include "base/minmax.h"
@@ -44,6 +45,7 @@
 #include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
 #include "store/store_entry_scan.h"
+#include "store/store_log.h"
 #include "store/store_step.h"
 
 /*
@@ -125,6 +127,27 @@ key_row_name(const text *name, const text *unique_key)
 }
 
 /*
+ * Set or clear the queue ID in a job's locked inbox row, which lets problems() find the full ones.
+ * The mark is only a hint, because an inbox can empty without our lock.
+ */
+static void
+mark_inbox(StoreTable *step, int32 queue_id, int64 job_id, bool is_full)
+{
+	Snapshot snapshot = store_get_snapshot();
+
+	if (find_inbox(step, snapshot, job_id) &&
+		slot_attisnull(step->read_slot, Anum_step_queue_id) == is_full)
+	{
+		TupleTableSlot *row = store_copy_to_insert_slot(step, step->read_slot, Natts_step);
+
+		slot_set(row, Anum_step_queue_id, Int32GetDatum(queue_id));
+		row->tts_isnull[Anum_step_queue_id - 1] = !is_full;
+		(void) store_update(step, &step->read_slot->tts_tid, row);
+	}
+	store_release_snapshot(snapshot);
+}
+
+/*
  * Append a signal for a job. The caller must have called signals_lock_inbox(). payload and
  * unique_key may be NULL. Returns false for a duplicate, and raises JQ003 if the job has too many
  * signals.
@@ -170,6 +193,7 @@ signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, te
 		if (unique_key)
 			slot_set(row, Anum_step_unique_key, PointerGetDatum(unique_key));
 		store_insert(step, &row, 1);
+		mark_inbox(step, queue_id, job_id, n + 1 == JOBQ_MAX_SIGNALS);
 	}
 	store_close(step);
 	return is_new;
@@ -460,6 +484,46 @@ signals_end_round(int64 job_id)
 	store_release_snapshot(snapshot);
 	store_close(step);
 	store_step_delete(job_id, STEP_KIND_WAIT);
+}
+
+/*
+ * Warn that a job has completed with unread signals, and add them to retained->log. Their payloads
+ * stay out of the server log, from which they could not be erased.
+ */
+void
+signals_report_unread(const QueueInfo *queue, int64 job_id, int32 attempt,
+					  RetainedStepData *retained)
+{
+	int n = list_length(retained->unread_signals);
+	int64 bytes_left = queue->keep_payload ? queue->max_payload_bytes : 0;
+	JsonbInState lines = {0};
+	StringInfoData names;
+	ListCell *cell;
+
+	initStringInfo(&names);
+	jsonb_push(&lines, WJB_BEGIN_ARRAY);
+	foreach (cell, retained->unread_signals)
+	{
+		const UnreadSignal *signal = lfirst(cell);
+		const char *quoted = psprintf("\"%s\"", signal->name);
+
+		if (!strstr(names.data, quoted))
+			appendStringInfo(&names, "%s%s", names.len > 0 ? ", " : "", quoted);
+		jsonb_push(&lines, WJB_BEGIN_OBJECT);
+		jsonb_push_string(&lines, "unread_signal", signal->name);
+		if (signal->payload && bytes_left > 0 &&
+			(bytes_left -= json_datum_size(signal->payload)) >= 0)
+			jsonb_push_json(&lines, "payload", DatumGetJsonbP(signal->payload));
+		jsonb_push(&lines, WJB_END_OBJECT);
+	}
+	retained->log = store_log_extend(retained->log, attempt,
+									 jsonb_push_finish(&lines, WJB_END_ARRAY), clock_now());
+	ereport(WARNING,
+			(errmsg_plural("job %lld in queue \"%s\" completed with %d unread signal: %s",
+						   "job %lld in queue \"%s\" completed with %d unread signals: %s", n,
+						   (long long) job_id, queue->name, n, names.data),
+			 errhint("A workflow that must read every signal should continue as new instead of "
+					 "completing.")));
 }
 
 /*

@@ -436,34 +436,13 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	return written;
 }
 
-/* Clear a waiting job's progress before its attempt count is reset. */
-void
-step_clear_progress(QueueInfo *queue, int64 job_id)
-{
-	if (may_have_steps(queue, job_id))
-		store_progress_delete(job_id);
-}
-
-static bool
-has_rows(QueueInfo *queue, TupleTableSlot *job, char kind)
-{
-	return may_have_steps(queue, 0) &&
-		   store_step_count(DatumGetInt64(slot_value(job, Anum_job_id)), kind) > 0;
-}
-
 /* Has this live job saved a step or finished a round? */
 bool
 steps_or_rounds_done(QueueInfo *queue, TupleTableSlot *job)
 {
-	return slot_job_round(job, Anum_job_round) > 1 || has_rows(queue, job, STEP_KIND_STEP);
-}
-
-/* Has this live job used any workflow feature, so that its payload must not be replaced? */
-bool
-steps_workflow_has_begun(QueueInfo *queue, TupleTableSlot *job)
-{
-	return slot_bool(job, Anum_job_awaited) || steps_or_rounds_done(queue, job) ||
-		   has_rows(queue, job, STEP_KIND_WAIT) || has_rows(queue, job, STEP_KIND_STARTS);
+	return slot_job_round(job, Anum_job_round) > 1 ||
+		   (may_have_steps(queue, 0) &&
+			store_step_count(DatumGetInt64(slot_value(job, Anum_job_id)), STEP_KIND_STEP) > 0);
 }
 
 /* Has one of this live job's waits received its signal or timed out? */

@@ -41,11 +41,9 @@ extern StepWriteResult step_write(QueueInfo *queue, const Lease *lease, int posi
 extern bool step_lock_job(const Lease *lease, int position, LeaseLockMode lock);
 extern Datum steps_read(QueueInfo *queue, int64 job_id, bool *isnull);
 extern bool steps_or_rounds_done(QueueInfo *queue, TupleTableSlot *job);
-extern bool steps_workflow_has_begun(QueueInfo *queue, TupleTableSlot *job);
 extern bool steps_have_finished_waits(QueueInfo *queue, int64 job_id);
 extern RetainedStepData steps_remove(QueueInfo *queue, int64 job_id, int64 token, int32 attempt,
 									 StepRetention retention);
-extern void step_clear_progress(QueueInfo *queue, int64 job_id);
 extern void steps_restore(QueueInfo *queue, int64 job_id, Datum steps);
 extern void steps_restore_log(QueueInfo *queue, int64 job_id, Datum log);
 extern void steps_invalidate_usage(void);

@@ -41,6 +41,13 @@ $$;
 ALTER TABLE jobq_internal.queue ADD commands "char" CHECK (commands IN ('s', 'o'));
 ALTER TABLE jobq_internal.handler ADD command text, ADD defined_by text, ADD first_job bigint;
 ALTER TABLE jobq_internal.outcome ADD started timestamptz, ADD stopped timestamptz;
+ALTER TABLE jobq_internal.job ADD handler_attempts int;
+ALTER TABLE jobq_internal.dead_letter ADD handler_attempts int;
+ALTER TABLE jobq_internal.lease ADD handler_attempts int, ADD handler_timeout boolean;
+UPDATE jobq_internal.step i SET queue_id = m.queue_id
+FROM (SELECT job_id, min(queue_id) AS queue_id FROM jobq_internal.step WHERE kind = 'm'
+	GROUP BY job_id HAVING count(*) >= 1000) m
+WHERE i.job_id = m.job_id AND i.kind = 'i';
 
 CREATE TABLE jobq_internal.job_command (
 	job_id      bigint PRIMARY KEY,
@@ -65,6 +72,56 @@ COMMENT ON TABLE jobq_internal.queue IS
 'Queues and their settings. Change them with alter_queue(). All sessions reload them after a
 change. commands is s for the queue of a schedule_sql() command, and o for a role''s enqueue_sql()
 commands. They run as the owner.';
+
+COMMENT ON TABLE jobq_internal.job IS
+'Unfinished jobs. A row is inserted by enqueue() and deleted when the job finishes. In the flags and
+counters below, NULL means false or 0.
+- outdated: The job is active and has a unique key, but must not start again.
+- cancel_requested: The active job was cancelled, and its lease does not record that.
+- awaited: The job has called await().
+- left_token: The job is no longer active in any lease with this token or a lower one.
+- after_dead: Action when a dependency finishes without completing: w wait, c cancel, r run. NULL if
+  the job never waited for others.
+- run_at: Earliest start, for a pending job or one with `returned` set.
+- enqueued_by: Role that enqueued the job, unless it manages the queue.
+- group_lease: Duration of a group lease that starts with this job.
+- batch: Batch that the job belongs to.
+- returned: Worker that released the job and its reason, if given. Stale if the time on the job''s
+  ticket differs from run_at.
+- no_handler, no_transaction: That worker had no handler for the job, or could not begin its
+  transaction.
+- crashes: Consecutive crashes.
+- free_attempts: Attempts that crashed or preceded the latest new step.
+- cost: Rate limit cost per attempt. NULL means 1.
+- max_attempts, timeout: NULL means the handler''s setting, or else the queue''s.
+- handler_attempts: The max_attempts of the last handler that ran the job and declared one.
+- dependent: Enqueued with `after` or by open_batch().
+- was_dead: The job was previously marked dead.
+- unstarted: The job left its last lease without having started, as far as we can tell.
+- round: Incremented by continue_as_new(). NULL means 1.
+- last_wait: Describes the wait that last suspended the job, until it saves a step. Every run must
+  reach that wait.
+- payload_bytes: Size of a large payload, so that a claim need not decompress it. NULL if unknown.';
+
+COMMENT ON TABLE jobq_internal.lease IS
+'Leases. Each covers up to 64 jobs from one dequeue call, or a group''s next jobs in group_seqs
+order. A job in job_ids is active while its jobq_internal.job row exists with no left_token at or
+above the lease''s token.
+- cancel: Bit n is set if the nth job was cancelled and has no unique key.
+- return_seq: The seq for the group''s ticket when it is requeued. NULL means a new seq.
+- length: In microseconds, how long an extension lasts for a group lease, or the duration at the
+  last extension for other leases. NULL means the queue''s setting.
+- draining: The worker must release the group.
+- drain_told: extend() has notified the worker of that request. NULL means false.
+- extended_late: The lease was extended to its deadline during its second half, so expiry counts as
+  a timeout rather than a crash.
+- crashes, holder: For a suspected poison job, which is leased alone, its crash count and a hash of
+  the worker name and role.
+- claim_id: The ID that a client library passed to _dequeue_any(), for _undo_claim().
+- handler_attempts: The max_attempts of the jobs'' handler. NULL if it has none or they have their own.
+- handler_timeout: The deadline comes from the handler''s timeout. NULL means false.';
+
+CREATE OR REPLACE VIEW jobq_internal.live_lease AS SELECT * FROM jobq_internal.lease WHERE token > 0;
 
 COMMENT ON TABLE jobq_internal.outcome IS
 'Job outcomes, kept for an hour and then for as long as jobq_internal.member or
@@ -191,6 +248,202 @@ COMMENT ON COLUMN jobq.delivery.steps IS
 'Results that earlier attempts saved with step(), keyed by step name. An empty object if there are
 none.';
 
+CALL jobq_internal.extend_signature('jobq._dequeue_any', $$(queues text[], max_jobs int, lease interval, worker text,
+	wait interval, group_batch int, groups text, max_each int[], max_bytes int,
+	group_batch_each int[], claim_id bigint, handlers text DEFAULT NULL)
+	RETURNS text$$);
+
+CREATE OR REPLACE FUNCTION jobq._dequeue_any(queues text[], max_jobs int, lease interval, worker text,
+	wait interval, group_batch int, groups text, max_each int[], max_bytes int,
+	group_batch_each int[], claim_id bigint, handlers text DEFAULT NULL)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_dequeue_any_json';
+
+COMMENT ON FUNCTION jobq._dequeue_any IS
+'Internal: dequeue_any() for the client libraries, with five extra arguments:
+- max_each: Job limit for each element of queues. 0 means none for now, and NULL means up to
+  max_jobs.
+- max_bytes: Stops once payloads, headers and steps total this many bytes as text (at least 1, or
+  NULL for no limit). A small job may be counted as up to max_bytes / max_jobs.
+- group_batch_each: Overrides group_batch for each element of queues, unless NULL.
+- claim_id: A random, nonzero number for _undo_claim() and _interrupt_wait(), or NULL. With an ID,
+  the wait times out before statement_timeout or transaction_timeout can end it.
+- handlers: All of the worker''s handlers and their limits, or NULL if none has a limit. For example,
+  `{"mail": {"send": {"max_attempts": 1, "timeout": "5 s"}}, "tenant-*": {"*": {}}}`.
+
+Returns NULL if there are no jobs, and otherwise a JSON array. Its first element is the time in
+milliseconds from statement start to the first job. Each further element is an array describing a
+job: job_id and token as strings, name, payload, attempt, max_attempts, milliseconds until
+lease_expires_at, milliseconds until deadline_at, queue, group_key, headers, steps, priority,
+enqueued_at in Unix microseconds, the number of attempts that count toward the limit and the backoff
+(including this one), the sum of the flags below, round, and the wait that this run must reach. That
+is `wait "NAME"` for suspend(), `job ID` with the lowest ID for await(), or null. The flags are:
+- 1: A crash would use up an attempt.
+- 2: The job is a child job, so its parent will read its result.
+- 4: The job has waits that _finished_waits() would return.
+- 8: The job is a member of a batch, other than a child job.
+- 16, 32: The timeout is the handler''s or the queue''s, respectively, and not the job''s own.
+
+A newline precedes each job, and a tab follows each comma between its fields. Neither character
+appears anywhere else.';
+
+CREATE OR REPLACE VIEW jobq_internal.job_full AS
+SELECT u.job_id, u.queue, u.state, u.name, u.priority, u.group_key, u.attempt,
+	-- Keep this in sync with src/jobs/attempts.h. History rows already store the final value.
+	greatest(coalesce(u.max_attempts, u.queue_attempts) + coalesce(u.free_attempts, 0),
+		CASE WHEN u.finished IS NULL THEN u.attempt + (u.state <> 'active')::int END)
+		AS max_attempts,
+	u.run_at, u.lease_until, u.worker,
+	-- A waiting job shows the progress of the attempt that it will resume.
+	coalesce(u.progress, (
+		SELECT p.value FROM jobq_internal.step p
+		WHERE u.finished IS NULL AND p.job_id = u.job_id AND p.kind = 'p' AND p.name = ''
+			AND p.attempt = u.attempt + (u.state <> 'active')::int)) AS progress,
+	u.last_error, u.created,
+	u.started, u.finished, u.payload, u.headers, u.result,
+	coalesce(u.failures, (
+		SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'started_at', f.started,
+			'finished_at', f.at, 'worker', f.worker, 'error', f.error) ORDER BY f.attempt)
+		FROM jobq_internal.failure f WHERE f.job_id = u.job_id)) AS failures,
+	u.deadline, u.reason, u.outdated, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
+	u.group_seq, coalesce(u.crashes, 0) AS crashes, coalesce(u.cost, 1) AS cost,
+	coalesce(u.round, 1) AS round
+FROM (
+	-- New jobs, which have never been attempted and so have no failures.
+	SELECT j.id AS job_id, j.queue_id, 'ready'::text AS state, j.name, j.priority::int AS priority,
+		j.group_key, r.attempt, j.max_attempts, j.free_attempts, NULL::timestamptz AS run_at,
+		NULL::timestamptz AS lease_until, NULL::text AS worker, NULL::jsonb AS progress,
+		NULL::text AS last_error, j.created, NULL::timestamptz AS started,
+		NULL::timestamptz AS finished, j.payload, j.headers, NULL::jsonb AS result,
+		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
+		false AS outdated, j.unique_key, j.expires, j.enqueued_by,
+		NULL::bigint AS group_seq, j.crashes, j.cost,
+		q.name AS queue, q.max_attempts AS queue_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.ready r ON r.queue_id = j.queue_id AND r.lane = 1
+			AND r.priority = j.priority
+			AND r.seq = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
+	UNION ALL
+	-- Requeued jobs and suspected poison jobs.
+	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, r.attempt,
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		NULL, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
+		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
+	UNION ALL
+	-- Jobs in a group's backlog. Their state does not depend on whether the group can run.
+	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, n.attempt,
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		nullif(n.not_before, '9999-01-01Z'),
+		NULL, NULL, NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.group_backlog n ON n.job_id = j.id
+		JOIN (SELECT text 'ready' UNION ALL SELECT text 'delayed' UNION ALL SELECT text 'suspended')
+			s (state) ON s.state = CASE WHEN n.not_before IS NULL THEN 'ready'
+				WHEN n.suspended THEN 'suspended' ELSE 'delayed' END
+		LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
+		LEFT JOIN jobq_internal.queue q ON q.id = g.queue_id
+	UNION ALL
+	-- Jobs that will join a backlog at commit. They have no ticket yet, so we derive the attempt
+	-- count from their failure records.
+	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key,
+		greatest((SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id), 0),
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		NULL, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.joining() g (job_id)
+		JOIN jobq_internal.job j ON j.id = g.job_id
+		LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
+	UNION ALL
+	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, d.attempt,
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		CASE WHEN d.visible_at < '9999-01-01Z' THEN d.visible_at END, NULL, NULL,
+		NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.delayed d ON d.job_id = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+		JOIN (SELECT false, text 'delayed' UNION ALL SELECT true, text 'suspended')
+			s (suspended, state) ON s.suspended = coalesce(d.suspended, false)
+	WHERE d.visible_at < 'infinity' OR d.suspended
+	UNION ALL
+	-- Pending jobs. A separate branch lets queries read these without scanning the delayed jobs,
+	-- and vice versa.
+	SELECT j.id, j.queue_id, 'pending', j.name, j.priority::int, j.group_key, d.attempt,
+		coalesce(j.max_attempts, j.handler_attempts), j.free_attempts,
+		j.run_at, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.job j
+		JOIN jobq_internal.delayed d ON d.job_id = j.id
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+	WHERE d.visible_at = 'infinity' AND d.suspended IS NOT TRUE
+	UNION ALL
+	-- Active jobs. The join filters out entries in job_ids that have finished or left the lease.
+	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
+		l.attempts[array_position(l.job_ids, j.id)],
+		coalesce(j.max_attempts, l.handler_attempts, j.handler_attempts), j.free_attempts,
+		NULL, jobq_internal.lease_expiry(l.token, l.lease_until), l.worker,
+		CASE WHEN l.session < 0 THEN jobq_internal.handler_progress(j.id, l.token) END,
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
+		j.created, l.started, NULL, j.payload, j.headers, NULL, NULL,
+		nullif(l.deadline, 'infinity'), NULL,
+		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1
+			OR j.outdated IS TRUE OR j.cancel_requested IS TRUE,
+		j.unique_key, j.expires, j.enqueued_by,
+		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes, j.cost,
+		q.name, q.max_attempts, j.round
+	FROM jobq_internal.live_lease l
+		-- IS NOT TRUE keeps the planner from scanning the lease index by token once per job.
+		JOIN jobq_internal.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE
+		LEFT JOIN jobq_internal.queue q ON q.id = l.queue_id
+	UNION ALL
+	SELECT h.id, h.queue_id, s.state, h.name, h.priority::int, h.group_key, h.attempt,
+		h.max_attempts, 0, NULL, NULL, h.worker, h.progress,
+		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
+		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
+		h.enqueued_by, NULL, h.crashes, h.cost,
+		q.name, q.max_attempts, h.round
+	FROM jobq_internal.history h
+		JOIN (SELECT "char" 'c', text 'completed' UNION ALL SELECT "char" 'x', text 'cancelled'
+			UNION ALL SELECT "char" 'e', text 'expired')
+			s (code, state) ON s.code = h.state
+		LEFT JOIN jobq_internal.queue q ON q.id = h.queue_id
+	UNION ALL
+	SELECT d.id, d.queue_id, 'dead', d.name, d.priority::int, d.group_key, d.attempt,
+		coalesce(d.max_attempts, d.handler_attempts), d.free_attempts,
+		NULL, NULL, d.worker, NULL,
+		d.last_error, d.created, d.started, d.died, d.payload, d.headers,
+		NULL, d.failures, NULL, d.reason, d.outdated, d.unique_key, NULL,
+		d.enqueued_by, NULL, d.crashes, d.cost,
+		q.name, q.max_attempts, d.round
+	FROM jobq_internal.dead_letter d
+		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+) u;
+
 CREATE OR REPLACE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
@@ -212,6 +465,152 @@ FROM jobq_internal.member m
 		WHERE o.job_id = m.job_id AND j.queue_id IS NULL AND m.unknown IS NULL
 		ORDER BY o.state = 'c' DESC, o.result IS NULL, o.ended DESC, o.error IS NULL
 		LIMIT 1) o ON true;
+
+CREATE OR REPLACE FUNCTION jobq_internal.timeline_rows(job_id bigint)
+	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
+		finished_at timestamptz, state text, worker text, error text, result jsonb)
+	LANGUAGE sql STABLE ROWS 10
+BEGIN ATOMIC
+WITH job AS MATERIALIZED (
+	SELECT * FROM jobq.job($1)
+), failed AS (
+	SELECT f.*, CASE WHEN (job.state, job.finished_at) = ('cancelled', f.finished_at)
+		THEN 'cancelled' ELSE 'failed' END AS state
+	FROM job, jsonb_to_recordset(job.failures)
+		f (attempt int, started_at timestamptz, finished_at timestamptz, worker text, error text)
+), stored AS (
+	-- A wait counts as resolved once its signal arrives, even if the job hasn't read it yet.
+	SELECT s.kind::text, coalesce(s.signal, s.name) AS name, s.started, coalesce(m.at, s.at) AS at,
+		s.until, CASE WHEN m.at IS NULL THEN s.outcome::text ELSE 's' END AS outcome, s.value
+	FROM jobq_internal.step s, job, LATERAL (
+		SELECT min(m.at) AS at FROM jobq_internal.step m
+		WHERE s.kind = 'w' AND s.outcome IS NULL AND m.job_id = $1 AND m.kind = 'm'
+			AND m.wait IS NULL AND m.signal = ANY (s.names) AND m.at <= s.until) m
+	WHERE s.job_id = $1 AND s.kind IN ('s', 'w', 'm') AND s.wait IS NULL
+		AND (job.finished_at IS NULL OR job.state = 'dead')
+	UNION ALL
+	SELECT 's', s.key, (s.value ->> 'started')::timestamptz, (s.value ->> 'at')::timestamptz, NULL,
+		NULL, s.value -> 'result'
+	FROM jobq_internal.dead_letter d, jsonb_each(d.steps) s
+	WHERE d.id = $1
+	UNION ALL
+	SELECT s.*, NULL
+	FROM jobq_internal.history h, jsonb_to_recordset(h.steps) s (kind text, name text,
+		started timestamptz,
+		at timestamptz, until timestamptz, outcome text)
+	WHERE h.id = $1
+), part AS (
+	SELECT 'step' AS kind, s.name, greatest(s.started, lag(s.at) OVER (ORDER BY s.at)) AS started,
+		s.at AS ended, 'completed' AS state, s.value
+	FROM stored s
+	WHERE s.kind = 's'
+	UNION ALL
+	SELECT 'wait', s.name, s.started,
+		CASE w.state WHEN 'signal' THEN s.at WHEN 'timeout' THEN s.until ELSE job.finished_at END,
+		w.state, s.value
+	FROM stored s, job, LATERAL (SELECT CASE WHEN s.outcome = 's' THEN 'signal'
+		WHEN s.outcome = 't' OR s.until <= coalesce(job.finished_at, jobq.clock()) THEN 'timeout'
+		ELSE 'waiting' END) w (state)
+	WHERE s.kind = 'w'
+	UNION ALL
+	SELECT 'signal', s.name, s.at, s.at, 'kept', s.value
+	FROM stored s
+	WHERE s.kind = 'm'
+), numbered AS (
+	SELECT p.*, coalesce((SELECT min(f.attempt) FROM failed f WHERE f.finished_at >= p.started),
+		(SELECT max(f.attempt) + 1 FROM failed f), 1) AS attempt
+	FROM part p
+), attempt AS (
+	SELECT f.attempt, f.started_at AS started, f.finished_at AS ended, f.state, f.worker, f.error
+	FROM failed f
+	UNION ALL
+	SELECT coalesce((SELECT max(f.attempt) + 1 FROM failed f), 1), started_at, finished_at,
+		state, worker, NULL
+	FROM job
+	WHERE state <> 'dead' AND (started_at IS NULL OR started_at NOT IN (
+		SELECT f.started_at FROM failed f WHERE f.started_at IS NOT NULL))
+)
+SELECT * FROM (
+	SELECT 'attempt' AS kind, NULL, a.attempt, least(a.started, p.started) AS started, a.ended,
+		a.state, a.worker, a.error, NULL::jsonb
+	FROM attempt a
+		LEFT JOIN (SELECT n.attempt, min(n.started) AS started FROM numbered n
+			WHERE n.started <> n.ended IS NOT FALSE GROUP BY n.attempt) p USING (attempt)
+	WHERE a.state = 'failed' OR least(a.started, p.started) IS NOT NULL
+	UNION ALL
+	SELECT n.kind, n.name, n.attempt, n.started, n.ended, n.state, NULL, NULL, n.value
+	FROM numbered n
+) t
+ORDER BY t.attempt, t.kind <> 'attempt', t.started, t.ended;
+END;
+
+CREATE OR REPLACE VIEW jobq_internal.dead_letter_kind AS
+SELECT d.id, d.created, d.died, d.queue_id, d.attempt, d.max_attempts, d.priority, d.timeout,
+	d.expires, d.reason, d.last_error, d.name, d.group_key, d.unique_key, d.payload, d.headers,
+	d.failures, d.outdated, d.enqueued_by, d.token, d.started, d.worker, d.group_lease, d.batch,
+	d.steps, d.crashes, d.free_attempts, d.cost, d.log, d.dependent, d.awaited, d.left_token,
+	jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind, d.handler_attempts
+FROM jobq_internal.dead_letter d;
+
+CREATE OR REPLACE VIEW jobq.dead_letters WITH (security_barrier) AS
+SELECT d.id AS job_id,
+	q.name AS queue,
+	d.name,
+	d.group_key,
+	d.died AS finished_at,
+	d.reason,
+	CASE WHEN jobq_internal.may_read(d.queue_id) THEN d.last_error END AS last_error,
+	d.attempt,
+	coalesce(d.max_attempts, d.handler_attempts, q.max_attempts) + coalesce(d.free_attempts, 0)
+		AS max_attempts,
+	CASE WHEN jobq_internal.may_read(d.queue_id) THEN d.payload END AS payload,
+	CASE WHEN jobq_internal.may_read(d.queue_id) THEN d.headers END AS headers,
+	d.priority::int AS priority,
+	d.created AS enqueued_at,
+	CASE WHEN jobq_internal.may_read(d.queue_id) THEN d.failures END AS failures,
+	d.kind AS error_kind,
+	d.started AS started_at,
+	d.worker,
+	d.outdated
+FROM jobq_internal.dead_letter_kind d
+	LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+WHERE jobq_internal.may_read(d.queue_id);
+
+COMMENT ON FUNCTION jobq._list_errors IS
+'Internal: summarizes a queue''s dead jobs by error kind, in alphabetical order. Each row has the
+job count (capped at 1,000), the first and last failure times, and the latest job and its error.
+outdated is the number of counted jobs that redrive() retries only by ID, because they are outdated
+or died over 30 days ago.
+- start_after: The previous page''s last `next` value, or NULL for the first page.
+- max_errors: Page size, up to 1,000.
+
+If there may be more rows, the last row has `next` set, and possibly nothing else.';
+
+COMMENT ON FUNCTION jobq.redrive IS
+'Retries a queue''s dead jobs and returns how many it made ready.
+
+Arguments:
+- job_ids: Dead jobs to retry. NULL or an empty array selects nothing. If omitted, all that died in
+  the last 30 days and are not outdated, oldest first. A notice says how many were too old.
+- error_kind: Retries only jobs with this error_kind in the dead_letters view. With job_ids, a job
+  must match both; otherwise jobs are selected in the order they died. If omitted, any error
+  matches. NULL selects nothing.
+- max_jobs: Maximum number of jobs, 1 to 1,000,000. Use it to retry a large number gradually.
+  Default: no limit.
+- keep_steps: Pass false to restart workflows from the beginning. This discards their steps, their
+  waits and the signals those waits consumed. They forget their finished children, and the dead ones
+  become outdated unless they are in a group. Unfinished children keep running.
+
+Each job keeps its ID and failure history, gets a full set of attempts, and has its crash count
+reset. It no longer expires, even if it was enqueued with expires_in. The jobq_origin header records
+where it died.
+
+In a FIFO group, the job joins the back of the group. If it was blocking the group, it returns to
+its original position instead and the group resumes.
+
+The call skips jobs that another transaction has locked, or has made outdated since the statement
+took its snapshot. It also skips a job, with a warning, if its unique key belongs to another job
+that is waiting, active or blocking a group.';
 
 CREATE OR REPLACE VIEW jobq_internal.group_full AS
 SELECT q.id AS queue_id,
@@ -348,6 +747,176 @@ FROM jobq_internal.queue q
 	) d
 WHERE jobq_internal.may_read(q.id);
 
+CREATE OR REPLACE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
+	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
+	has_fields jsonb, of_problem text, except_errors text[], unnamed boolean, name_or_key text,
+	reported_dead_jobs bigint[])
+	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH walk AS (
+	SELECT p.part, w.key, w.at, w.a, w.b, w.id, w.token, w.created,
+		w.id IS NOT NULL AND coalesce(extra.n, 0) = 0
+			AND (with_name IS NULL OR w.name = with_name)
+			AND (unnamed IS NOT TRUE OR w.name IS NULL)
+			AND (name_or_key IS NULL OR name_or_key IN (w.name, w.unique_key))
+			AND (in_group IS NULL OR w.group_key = in_group)
+			AND CASE WHEN of_problem IS NULL THEN true
+				WHEN of_problem IN ('no_handler', 'no_transaction') THEN EXISTS (
+					SELECT FROM jobq_internal.unrunnable_job u
+					WHERE u.id = w.id AND (u.no_handler IS TRUE) = (of_problem = 'no_handler')
+					OFFSET 0)
+				WHEN of_problem = 'retrying_jobs' THEN EXISTS (
+					SELECT FROM jobq_internal.job j
+					WHERE j.id = w.id AND coalesce(j.free_attempts, 0) < (
+						SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id)
+					OFFSET 0)
+				WHEN of_problem = 'dead_jobs' THEN w.id NOT IN (SELECT unnest(reported_dead_jobs))
+					AND EXISTS (
+						SELECT FROM jobq_internal.dead_letter_kind d
+						WHERE d.id = w.id AND (NOT d.outdated OR d.reason = 'expired') IS TRUE
+							AND ('error ' || hashtext(d.kind)::oid = ANY (except_errors))
+								IS NOT TRUE
+						OFFSET 0) END
+			AND (has IS NULL OR w.payload @> has)
+			AND (has_fields IS NULL OR NOT EXISTS (
+				SELECT FROM jsonb_each_text(has_fields) f
+				WHERE f.value IS DISTINCT FROM coalesce(w.payload #>> string_to_array(f.key, '.'),
+					w.payload -> 'kwargs' #>> string_to_array(f.key, '.'),
+					w.payload -> 'body' -> 1 #>> string_to_array(f.key, '.'))))
+			AND (has_text IS NULL OR EXISTS (
+				SELECT FROM jsonb_path_query(w.payload,
+					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
+				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)) AS listed
+	FROM jobq_internal.remaining_parts(CASE in_state
+			-- For ready jobs, the part number is the lane number.
+			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
+			WHEN 'all' THEN CASE
+				WHEN of_problem = 'dead_jobs' THEN ARRAY[9]
+				-- The other problems concern unfinished jobs that have been dequeued before.
+				WHEN of_problem IS NOT NULL THEN ARRAY[0, 2, 4, 5, 8]
+				WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4, 5, 6, 7, 8, 9, 10]
+				ELSE ARRAY[2, 5, 6, 7, 8, 9, 10] END
+			WHEN 'delayed' THEN ARRAY[5]
+			WHEN 'suspended' THEN ARRAY[6]
+			WHEN 'pending' THEN ARRAY[7]
+			WHEN 'active' THEN ARRAY[8]
+			WHEN 'dead' THEN ARRAY[9]
+			ELSE ARRAY[10] END, format('jobs/%s/%s/', of_queue, in_state), start_after) p,
+		-- Every row carries its sort keys for the cursor, but id is NULL unless the row represents
+		-- a job in the requested state.
+		LATERAL (
+			SELECT t.key, t.at, t.a, t.b, t.token, j.*
+			FROM (
+				-- Ready jobs that have no group.
+				(SELECT NULL AS key, NULL::timestamptz AS at, r.priority::bigint AS a, r.seq AS b,
+					NULL::bigint AS token, r.job_id, r.job_tid
+				FROM jobq_internal.ready r
+				WHERE p.part IN (0, 1, 4) AND r.queue_id = of_queue AND r.lane = p.part
+					AND (r.priority, r.seq) > (coalesce(p.a, -32769), coalesce(p.b, 0))
+				ORDER BY r.priority, r.seq)
+				UNION ALL
+				-- Ready jobs in group backlogs.
+				SELECT g.group_key, NULL, g.id, coalesce(n.group_seq, 9223372036854775807), NULL,
+					CASE WHEN n.not_before IS NULL THEN n.job_id END, n.job_tid
+				FROM (SELECT g.group_key, g.id
+						FROM jobq_internal.job_group g
+						WHERE p.part = 2 AND g.queue_id = of_queue
+							AND g.group_key >= coalesce(in_group, p.key, '')
+						ORDER BY g.group_key
+						LIMIT CASE WHEN in_group IS NOT NULL THEN 1 END) g
+					LEFT JOIN LATERAL (SELECT n.group_seq, n.not_before, n.job_id, n.job_tid
+						FROM jobq_internal.group_backlog n
+						WHERE n.group_id = g.id AND n.group_seq >
+							CASE WHEN g.id = p.a THEN p.b ELSE -9223372036854775808 END
+						ORDER BY n.group_seq) n ON true
+				WHERE in_group IS NULL OR g.group_key = in_group
+				UNION ALL
+				-- Delayed, suspended or pending jobs. If the delayed row belongs to a group, we
+				-- list the group's first job.
+				(SELECT NULL, d.visible_at, NULL, d.job_id, NULL,
+					CASE WHEN d.group_id > 0 THEN (
+						SELECT CASE WHEN n.not_before IS NOT NULL
+							AND (n.suspended IS TRUE) = (p.part = 6) THEN n.job_id END
+						FROM jobq_internal.group_backlog n
+						WHERE n.group_id = d.group_id AND n.group_seq >=
+							CASE d.job_id WHEN d.group_id THEN d.from_group_seq ELSE d.job_id END
+						ORDER BY n.group_seq, n.version DESC
+						LIMIT 1)
+					WHEN (d.suspended IS TRUE) = (p.part = 6) THEN d.job_id END, d.job_tid
+				FROM jobq_internal.delayed d
+				WHERE p.part IN (5, 6, 7) AND d.queue_id = of_queue
+					AND (d.visible_at, d.job_id) > (
+						CASE p.part WHEN 7 THEN 'infinity' ELSE coalesce(p.at, '-infinity') END,
+						coalesce(p.b, 0))
+					AND d.visible_at <=
+						CASE p.part WHEN 5 THEN timestamptz '9999-01-01Z' ELSE 'infinity' END
+				ORDER BY d.visible_at, d.job_id)
+				UNION ALL
+				-- Active jobs. Other queues' leases are few, so we skip them without counting them
+				-- toward the row limit.
+				SELECT NULL, NULL, l.token, i.n, l.token, i.job_id, NULL
+				FROM (SELECT l.token, l.job_ids
+						FROM jobq_internal.lease l
+						WHERE p.part = 8 AND l.token >= coalesce(p.a, 0) AND l.queue_id = of_queue
+						ORDER BY l.token) l,
+					unnest(l.job_ids) WITH ORDINALITY i (job_id, n)
+				WHERE (l.token = p.a AND i.n <= p.b) IS NOT TRUE
+			) t
+				-- Try job_tid first: it is usually still valid, and saves an index lookup.
+				LEFT JOIN LATERAL (SELECT j.id, j.created, j.name, j.group_key, j.unique_key,
+						j.payload
+					FROM jobq_internal.job j
+					WHERE j.ctid = t.job_tid AND (j.id = t.job_id) IS TRUE
+					UNION ALL
+					SELECT j.id, j.created, j.name, j.group_key, j.unique_key, j.payload
+					FROM jobq_internal.job j
+					WHERE j.id = t.job_id AND (j.left_token >= t.token) IS NOT TRUE
+					LIMIT 1) j ON true
+			UNION ALL
+			-- Dead jobs.
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key,
+				d.unique_key, d.payload
+			FROM jobq_internal.dead_letter d
+			WHERE p.part = 9 AND of_kind IS NULL AND d.queue_id = of_queue
+				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
+			ORDER BY d.died DESC, d.id DESC)
+			UNION ALL
+			-- Dead jobs filtered by error kind, which uses a different index.
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key,
+				d.unique_key, d.payload
+			FROM jobq_internal.dead_letter_kind d
+			WHERE p.part = 9 AND d.queue_id = of_queue AND d.kind = of_kind
+				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
+			ORDER BY d.died DESC, d.id DESC)
+			UNION ALL
+			-- Finished jobs.
+			(SELECT NULL, NULL, h.id, NULL, NULL,
+				CASE WHEN h.state = CASE in_state
+						WHEN 'completed' THEN 'c' WHEN 'cancelled' THEN 'x' WHEN 'expired' THEN 'e'
+						ELSE h.state END
+					THEN h.id END,
+				h.created, h.name, h.group_key, h.unique_key, h.payload
+			FROM jobq_internal.history h
+			-- Avoid writing queue_id = of_queue, which would let the planner use the index on id.
+			WHERE p.part = 10 AND h.queue_id >= of_queue
+				AND (h.queue_id, h.id) < (of_queue, coalesce(p.a, 9223372036854775807))
+			ORDER BY h.queue_id DESC, h.id DESC)
+		) w
+		-- To bound the cost of a text search, count every 500 bytes of payload as an extra row.
+		LEFT JOIN LATERAL (SELECT generate_series(0, octet_length(w.payload::text) / 500)
+			WHERE has_text IS NOT NULL) extra (n) ON true
+	LIMIT 20000
+)
+SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,
+	CASE WHEN w.looked = 20000 OR row_number() OVER () = max_jobs
+		THEN format('jobs/%s/%s/', of_queue, in_state)
+			|| jobq_internal.page_cursor(w.part, w.key, w.at, w.a, w.b) END
+FROM (SELECT *, row_number() OVER () AS looked FROM walk) w
+WHERE w.listed OR w.looked = 20000
+LIMIT max_jobs;
+END;
+
 CREATE OR REPLACE FUNCTION jobq_internal.group_page(of_queue int, in_state text, start_after text,
 	begins text, max_groups int)
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
@@ -469,6 +1038,52 @@ FROM page p
 		WHERE g.queue_id = of_queue AND g.group_key = p.group_key
 		OFFSET 0) g ON true;
 END;
+
+CREATE OR REPLACE FUNCTION jobq_internal.error_page(of_queue int, start_after text, max_errors int)
+	RETURNS TABLE (error_kind text, jobs bigint, first_finished_at timestamptz,
+		last_finished_at timestamptz, last_job_id bigint, last_error text, outdated bigint,
+		next text)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
+	SELECT p.key COLLATE "C", 0::bigint, NULL::timestamptz, 0::bigint, 0, 0::bigint
+	FROM jobq_internal.remaining_parts(ARRAY[0], format('errors/%s/', of_queue), start_after) p
+	UNION ALL
+	SELECT e.kind, c.*, k.n + 1, k.looked + c.jobs
+	FROM k,
+		-- Appending \x01 gives the next possible string. This lets us use >= rather than >, which
+		-- would skip an empty error kind on the first page.
+		LATERAL (SELECT d.kind
+			FROM jobq_internal.dead_letter_kind d
+			WHERE d.queue_id = of_queue AND d.kind >= coalesce(k.kind || E'\x01', '')
+			ORDER BY d.kind
+			LIMIT 1) e,
+		LATERAL (SELECT count(*) AS jobs, min(d.died),
+				count(*) FILTER (WHERE d.outdated OR d.died < (SELECT jobq.clock() - interval '720 h'))
+			FROM (SELECT d.died, d.outdated
+				FROM jobq_internal.dead_letter_kind d
+				WHERE d.queue_id = of_queue AND d.kind = e.kind
+				ORDER BY d.died
+				LIMIT 1000) d) c
+	WHERE k.n < max_errors AND k.looked < 20000
+)
+SELECT k.kind, k.jobs, k.first_died, l.*, k.outdated,
+	CASE WHEN k.n = max_errors OR k.looked >= 20000
+		THEN format('errors/%s/', of_queue)
+			|| jobq_internal.page_cursor(0, k.kind, NULL, NULL, NULL) END
+FROM k,
+	LATERAL (SELECT d.died, d.id, d.last_error
+		FROM jobq_internal.dead_letter_kind d
+		WHERE d.queue_id = of_queue AND d.kind = k.kind
+		ORDER BY d.died DESC, d.id DESC
+		LIMIT 1) l
+WHERE k.n > 0;
+END;
+
+COMMENT ON FUNCTION jobq._is_retryable IS
+'Internal: returns true if the job is waiting out the backoff after a failure, or if redrive() would
+retry it without its ID. Returns false if it is delayed for another reason, such as a snooze, or if
+you cannot read it.';
 
 CREATE OR REPLACE VIEW jobq.workers WITH (security_barrier) AS
 WITH l AS (

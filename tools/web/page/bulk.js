@@ -42,7 +42,9 @@ const OPERATIONS = {
 		icon: 'retry',
 		states: ['dead', 'delayed'],
 		order: oldestFirst,
-		rule: 'because this applies only to jobs awaiting a retry and non-outdated dead jobs',
+		rule:
+			'because this applies only to jobs awaiting a retry and non-outdated dead jobs ' +
+			'from the last 30 days',
 		about: `They will run again as soon as possible. ${CONFIRMATION_TEXT.retry}`,
 	},
 	cancel: {

@@ -119,8 +119,8 @@ export default {
 						'footer',
 						null,
 						'Errors that differ only in numbers and addresses are grouped, ' +
-							'and the latest is shown. Retrying skips outdated jobs ' +
-							'(cancelled, expired or superseded). ',
+							'and the latest is shown. Retrying skips jobs that died over 30 days ' +
+							'ago, and outdated ones (cancelled, expired or superseded). ',
 						CONFIRMATION_TEXT.retry,
 						rows[0].more && ' This list is partial: there may be more kinds of errors.',
 					),

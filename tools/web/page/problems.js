@@ -41,7 +41,7 @@ export const mayBeTruncated = (problems) => problems.length >= PROBLEM_LIMIT;
 const jobCountText = (p) => pluralize(p.jobs, 'job', p.more_jobs);
 const workerSubject = (p) => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
 const errorSuffix = (p) =>
-	p.jobs === 1 ? '' : p.error_kind ? ' with similar errors' : ' with various errors';
+	p.jobs === 1 || !p.fix_function ? '' : ` with ${p.error_kind ? 'similar' : 'various'} errors`;
 
 // A problem without a key summarizes the groups that aren't listed individually.
 const groupSubject = (p) =>
@@ -91,6 +91,7 @@ const PROBLEM_LABELS = {
 	retrying_jobs: ['Retrying', (p) => `Jobs in ${p.queue} keep failing`],
 	dependency_cycle: ['Jobs stuck', (p) => `Jobs in ${p.queue} are waiting for each other`],
 	open_batch: ['Batch open', (p) => `Batch ${p.key} in ${p.queue} was left open`],
+	full_inbox: ['Inbox full', (p) => `Job ${p.key} in ${p.queue} is refusing signals`],
 	dead_jobs: [
 		'Dead jobs',
 		(p) => `${jobCountText(p)} in ${p.queue} failed permanently${errorSuffix(p)}`,
@@ -143,7 +144,8 @@ export const problemTitle = (p) =>
 	p.summary ? `${p.queue}: ${p.summary}` : (PROBLEM_LABELS[p.kind]?.[1](p) ?? p.kind);
 
 // Identifies a problem across refreshes. Summaries have no key, so fall back to their index.
-const problemKey = (p, i) => (p.summary ? i : p.kind === 'dead_jobs' ? p.error_kind : p.key);
+const problemKey = (p, i) =>
+	p.summary ? i : p.kind === 'dead_jobs' && p.fix_function ? p.error_kind : p.key;
 
 // Returns a queue's status badge, given its most severe problem.
 export function problemBadge(p) {
@@ -169,6 +171,7 @@ export function problemDetail(p, workers = []) {
 			if (!p.key) return renderMessage(p.message);
 			return [job, p.error ? [' failed with ', code(p.error)] : ' is dead.'];
 		case 'dead_jobs':
+			if (!p.fix_function) return [renderMessage(p.message), ' ', viewJobs];
 			if (p.jobs === 1 && !p.more_jobs)
 				return [job, p.error ? [' failed with ', code(p.error)] : ' is dead.'];
 			return [

@@ -38,6 +38,7 @@ export function problemJobs(p) {
 	const problem = p.kind;
 	switch (problem) {
 		case 'dead_jobs':
+			if (!p.fix_function && !p.error_kind) return ['dead', {}];
 			return [
 				'dead',
 				p.error_kind
