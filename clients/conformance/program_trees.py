@@ -14,6 +14,8 @@ MAX_ATTEMPTS = 5  # a step that fails this often has run out of attempts
 KEYS = ["alice", "bob", "z", "carol", "ab", "é"]
 # The share of effects that fail finally, with and without a catch around them.
 CAUGHT_RATE, UNCAUGHT_RATE = 0.35, 0.05
+# A graceful deploy's grace period fits any step many times over, but not a chain of slow ones.
+GRACE_MS, SLOW_STEP_MS, SLOW_STEPS = 1500, 100, 18
 
 
 @dataclasses.dataclass(frozen=True)
@@ -33,21 +35,24 @@ class Generator:
     """Builds one program. Every label starts with `key`, so that programs can share a worker.
 
     A job's steps share its attempts. So no step has a passing error while another one may be using
-    them up, either in a parallel branch or in a transaction that `rolls_back`.
+    them up, either in a parallel branch or in a transaction that `rolls_back`. A transaction also
+    cannot wait.
     """
 
     def __init__(self, seed, key, retries=True, rolls_back=False, signals=True, run="fail"):
-        holds = run != "fail"
+        holds = run in ("cancel", "deploy", "crash")
         self.random, self.key = random.Random(seed), key
         self.labels = (f"{key}n{n}" for n in itertools.count(1))
-        self.signals, self.holds = signals, holds
+        self.signals, self.rolls_back = signals and not rolls_back, rolls_back
+        self.is_interrupted = holds or run == "graceful"
         self.has_checkpoint = False  # in the current round
         self.candidates = []  # the options of the effects that could hold
         exhausts = self.random.random() < 0.3
         position = Position(
+            may_wait=not rolls_back,
             may_recover=retries and not (exhausts and rolls_back),
             may_exhaust=exhausts,
-            final_rate=0 if holds else UNCAUGHT_RATE,
+            final_rate=0 if self.is_interrupted else UNCAUGHT_RATE,
         )
         rounds = [self.round(position) for _ in range(self.random.choice([0, 0, 1, 2]))]
         self.program = self.round(position) if rounds else self.body(position, most=4)
@@ -61,6 +66,11 @@ class Generator:
             self.program = [*earlier, ["continue", self.program]]
         if not rolls_back:
             self.limit_effects(run)
+        if run == "graceful":
+            self.prepare_for_deploys(is_slow=seed % 8 == 1)
+        elif run == "replace" and seed % 2 == 1:
+            # The provider has seen this job's key, although the job has saved nothing.
+            self.program.insert(0, ["effect", next(self.labels), {"ms": 0, "fail": 1, "lost": True}])
 
     def round(self, position):
         """Every round uses the same names, so whatever an earlier one left behind would show."""
@@ -74,7 +84,7 @@ class Generator:
         An abort or a failure in another branch could interrupt any step, so such programs get a
         limit that they never reach.
         """
-        is_exact = run in ("fail", "crash") and not contains(self.program, "parallel")
+        is_exact = run in ("fail", "crash", "replace") and not contains(self.program, "parallel")
         for options in [node[2] for node in walk(self.program) if node[0] == "effect"]:
             if self.random.random() < (0.2 if options.get("hold") else 0.6):
                 continue
@@ -85,6 +95,15 @@ class Generator:
             else:
                 spare = self.random.choice([0, 0, 1]) if options.get("hold") else 0
                 options["limit"] = options.get("fail", 0) + 1 + spare
+
+    def prepare_for_deploys(self, is_slow: bool) -> None:
+        """Leaves most effects no attempt to spare, and lets an abort cut them short."""
+        for options in [node[2] for node in walk(self.program) if node[0] == "effect"]:
+            options |= {"ms": self.random.choice([1, 10, 40]), "abortable": True}
+            if not is_final(options) and self.random.random() < 0.7:
+                options["limit"] = options.get("fail", 0) + 1
+        slow = {"ms": SLOW_STEP_MS, "abortable": True, "limit": 1}
+        self.program[:0] = [["effect", next(self.labels), slow] for _ in range(SLOW_STEPS * is_slow)]
 
     def body(self, position, most=2):
         return [self.node(position) for _ in range(self.random.randint(1, most))]
@@ -107,6 +126,8 @@ class Generator:
             options |= {"fail": MAX_ATTEMPTS} if exhausts else {"fail": 1, "discard": True}
         elif position.may_recover and self.random.random() < 0.25:
             options |= {"fail": 1, "tries": self.random.choice([1, 1, 1, 2])}
+        if not self.rolls_back and self.random.random() < 0.4:
+            options["lost"] = True
         if not (position.in_child or is_final(options)):
             self.candidates.append(options)
         return ["effect", next(self.labels), options]
@@ -116,7 +137,8 @@ class Generator:
 
     def parallel(self, position):
         """One branch may either wait, or fail finally and leave the others running."""
-        fails = position.final_rate > 0 and not self.holds and self.random.random() < 0.4
+        may_fail = position.final_rate > 0 and not self.is_interrupted
+        fails = may_fail and self.random.random() < 0.4
         if position.may_exhaust:
             exhausts = not fails and self.random.random() < 0.5
             position = dataclasses.replace(position, may_recover=False, may_exhaust=exhausts)
@@ -253,6 +275,7 @@ class PlainRun:
     def __init__(self, program, throws, failed_calls=()):
         self.throws = throws
         self.effects = {}  # by name, the value that each effect receives
+        self.lost_responses = collections.Counter()  # how often an effect may be sent in vain
         self.optional = set()  # effects that a failure in a parallel branch may prevent
         self.failed_steps = {}  # by name, the options of each effect that has thrown
         self.failed_calls = set(failed_calls)
@@ -280,6 +303,9 @@ class PlainRun:
     def run_effect(self, value, suffix, label, options):
         name = label + suffix
         self.unsaved.clear()
+        if options.get("lost"):
+            self.effects[name] = value
+            self.lost_responses[name] = options.get("fail", 0) + options.get("hold", 0)
         if is_final(options) and self.throws(name, options):
             self.failed_steps[name] = options
             self.unsaved.add(name)

@@ -6,7 +6,8 @@
     programs.py node tx cancel --seed 81 --count 1    one program again
 
 The other words select kinds of handlers (perform, inline, plain, tx, subprocess) and kinds of runs
-(fail, cancel, deploy, crash). README.md describes them. The last line is `N passed, N failed`.
+(fail, replace, cancel, graceful, deploy, crash). README.md describes them. The last line is
+`N passed, N failed`.
 """
 
 import argparse
@@ -15,6 +16,7 @@ import contextlib
 import dataclasses
 import itertools
 import json
+import math
 import os
 import re
 import sys
@@ -25,6 +27,7 @@ import psycopg2.errors
 from adapter import Adapter
 from play import LIMIT, START, Failure
 from program_trees import (
+    GRACE_MS,
     MAX_ATTEMPTS,
     Generator,
     PlainRun,
@@ -40,7 +43,7 @@ from servers import Database, Server
 
 HANDLERS = ("perform", "inline", "plain", "tx", "subprocess")
 # Each kind of run, and how many programs it gets for every 100 of the first kind.
-RUNS = {"fail": 100, "cancel": 15, "deploy": 8, "crash": 12}
+RUNS = {"fail": 100, "replace": 20, "cancel": 15, "graceful": 12, "deploy": 8, "crash": 12}
 BATCH_SIZE = 250
 KEY = "KEY"  # stands for the prefix that makes a program's labels unique within its batch
 UNKNOWN = object()  # a result that has been rolled back
@@ -58,6 +61,8 @@ class Setup:
     def is_possible(self):
         if self.handler == "subprocess" and self.library == "go":
             return False
+        if self.run in ("replace", "graceful"):  # a transaction has no provider or limited steps
+            return self.handler in ("plain", "subprocess")
         return self.run == "fail" or self.handler not in ("perform", "inline")
 
     def generate(self, seed):
@@ -86,6 +91,8 @@ class Batch:
         self.outcomes = []  # each program's final state, result and error
         self.expected = [None] * len(programs)  # each program's latest PlainRun
         self.adapters = []
+        self.outdated_adapters = []  # those that ran the jobs before they were replaced
+        self.deploys = 0
         self.slots = 50 if setup.handler == "plain" else 4  # the adapters' pools have 4 connections
 
     def problems(self):
@@ -108,7 +115,7 @@ class Batch:
             except Failure as failure:
                 raise Failure(f"{failure}\n{self.adapters[-1].stderr()[-3000:]}") from None
             finally:
-                for adapter in self.adapters:
+                for adapter in self.outdated_adapters + self.adapters:
                     adapter.close()
                 self.database.drop()
 
@@ -140,26 +147,64 @@ class Batch:
     def run_inline(self):
         self.boot()
         jobs = [{"name": "do", "payload": payload, "options": {}} for payload in self.payloads()]
-        response = self.call("run_all", queue="q", jobs=jobs, ahead="1 hour")
-        states = response.get("result") or [response["error"]] * len(jobs)
-        self.outcomes = [(state, UNKNOWN, None) for state in states]
+        # A transaction runs one job at a time, so use several.
+        size = math.ceil(len(jobs) / self.slots)
+        parts = [jobs[i : i + size] for i in range(0, len(jobs), size)]
+        commands = [
+            self.adapters[-1].tell("run_all", {"queue": "q", "jobs": part, "ahead": "1 hour"})
+            for part in parts
+        ]
+        for part, response in zip(parts, map(self.response, commands)):
+            states = response.get("result") or [response["error"]] * len(part)
+            self.outcomes += [(state, UNKNOWN, None) for state in states]
 
     def run_on_worker(self):
-        cursor = self.database.connection.cursor()
-        is_tx = self.setup.handler == "tx"
-        for payload, program in zip(self.payloads(), self.programs):
-            attempts = attempts_for_transaction(program) if is_tx else None
-            cursor.execute(
-                "SELECT jobq.enqueue('q', %s, %s, max_attempts => %s)",
-                (json.dumps(payload), "tx" if is_tx else "do", attempts),
-            )
-            self.jobs.append(cursor.fetchone()[0])
-            for signal, value in signals_for(program):
-                cursor.execute(
-                    "SELECT jobq.signal(%s, %s, %s)", (self.jobs[-1], signal, json.dumps(value))
-                )
+        if self.setup.run == "replace":
+            self.run_outdated_jobs()
+        self.jobs = [self.enqueue(n) for n in range(len(self.programs))]
         self.start_worker()
         self.finish()
+
+    def enqueue(self, n: int, is_due: bool = True) -> int:
+        """Enqueues a program. In a `replace` run, that replaces its earlier job."""
+        program, is_tx = self.programs[n], self.setup.handler == "tx"
+        key, policy = (str(n), "replace") if self.setup.run == "replace" else (None, None)
+        cursor = self.database.connection.cursor()
+        cursor.execute(
+            """SELECT jobq.enqueue('q', %s, %s, max_attempts => %s, delay => %s, unique_key => %s,
+                on_conflict => %s)""",
+            (
+                json.dumps([{"program": [program, ""]}]),
+                "tx" if is_tx else "do",
+                attempts_for_transaction(program) if is_tx else None,
+                None if is_due else "1 hour",
+                key,
+                policy,
+            ),
+        )
+        [job] = cursor.fetchone()
+        for signal, value in signals_for(program) if is_due else ():
+            cursor.execute("SELECT jobq.signal(%s, %s, %s)", (job, signal, json.dumps(value)))
+        return job
+
+    def run_outdated_jobs(self) -> None:
+        """Leaves each program a job that has failed, is suspended, has finished or has not started.
+
+        Its replacement has the same steps, but counts as new content that the provider must get.
+        """
+        self.database.run("SELECT jobq.alter_queue('q', backoff_base => '1 hour')")
+        for n in range(len(self.programs)):
+            self.enqueue(n, is_due=n % 8 != 7)
+        self.start_worker()
+        if self.database.poll("SELECT ready + active = 0 FROM jobq.queues", LIMIT) is not None:
+            raise Failure("the jobs to be replaced did not run")
+        self.stop_worker()
+        # Replacing a parent doesn't cancel a child that it has left behind.
+        self.database.run("""SELECT jobq.alter_queue('q', backoff_base => '0');
+            SELECT jobq.cancel(job_id) FROM jobq.jobs
+            WHERE unique_key IS NULL AND finished_at IS NULL""")
+        self.outdated_adapters, self.adapters = self.adapters, []
+        self.scratch = tempfile.mkdtemp(dir=self.scratch)  # so that the same failures happen again
 
     def redrive(self):
         """Retries the dead child jobs, and then the dead parents."""
@@ -185,8 +230,8 @@ class Batch:
         options |= {"processes": self.slots} if self.setup.handler == "subprocess" else {}
         self.call("start", queues={"q": self.slots}, options=options)
 
-    def stop_worker(self):
-        self.adapters[-1].tell("stop", {"grace": 0})
+    def stop_worker(self, grace=0):
+        self.adapters[-1].tell("stop", {"grace": grace})
         if self.adapters[-1].wait({"event": "exit"}, LIMIT) is None:
             raise Failure("the worker did not stop")
         for name in os.listdir(self.scratch):
@@ -216,7 +261,18 @@ class Batch:
             elif holding and len(holding) >= min(self.slots, runnable):
                 (self.kill_worker if self.setup.run == "crash" else self.stop_worker)()
                 self.start_worker()
+            elif self.is_deploy_due():
+                self.deploys += 1
+                self.stop_worker(GRACE_MS)
+                self.start_worker()
             time.sleep(0.03)
+
+    def is_deploy_due(self) -> bool:
+        """Spreads the graceful deploys over the batch, so that most programs meet one."""
+        if self.setup.run != "graceful" or self.deploys > 1 + len(self.programs) // self.slots:
+            return False
+        steps = len(events(self.adapters[-1], "step"))
+        return steps >= min(self.slots, len(self.programs)) * min(1 + 4 * self.deploys, 12)
 
     def kill_worker(self):
         """Kills the worker once it is running only jobs that hold, whose effects we can predict."""
@@ -237,7 +293,7 @@ class Batch:
 
     def is_predictable(self, program):
         """Otherwise, a final failure may be lost before it is saved, and its step runs again."""
-        is_undisturbed = self.setup.run == "fail" and self.setup.handler != "tx"
+        is_undisturbed = self.setup.run in ("fail", "replace") and self.setup.handler != "tx"
         return is_undisturbed and not contains(program, "parallel")
 
     def expect(self, program, before, runs, returned):
@@ -253,30 +309,50 @@ class Batch:
             {name for name in failed_calls if not returned[name]},
         )
 
+    def run_provider(self) -> tuple[dict[str, list], collections.Counter]:
+        """Returns the values that each effect has sent, and how often it has happened.
+
+        Like a payment provider, we ignore a request if we have seen its idempotency key and name.
+        A transaction's rows all count.
+        """
+        seen = {
+            (event["key"], event["name"])
+            for adapter in self.outdated_adapters
+            for event in events(adapter, "effect")
+        }
+        requests, effects = collections.defaultdict(list), collections.Counter()
+        for adapter in self.adapters:
+            for event in events(adapter, "effect"):
+                name = event["name"]
+                requests[name].append(event["value"])
+                effects[name] += (event["key"], name) not in seen
+                seen.add((event["key"], name))
+        for name, value in self.database.run("SELECT name, value FROM effect"):
+            requests[name].append(value)
+            effects[name] += 1
+        return requests, effects
+
     def compare(self):
         runs, returned = self.count_events("step"), self.count_events("stepped")
         self.expected = [
             self.expect(program, before, runs, returned)
             for program, before in zip(self.programs, self.expected)
         ]
-        effects = collections.defaultdict(list)
-        for adapter in self.adapters:
-            for event in events(adapter, "effect"):
-                effects[event["name"]].append(event["value"])
-        for name, value in self.database.run("SELECT name, value FROM effect"):
-            effects[name].append(value)
+        requests, effects = self.run_provider()
         interrupted = collections.Counter(
             name for adapter in self.adapters for name in steps_running_at_abort(adapter)
         )
 
         problems = [[] for _ in self.programs]
-        for name in effects.keys() | {name for run in self.expected for name in run.effects}:
+        for name in requests.keys() | {name for run in self.expected for name in run.effects}:
             n = program_of(name)
             # If a step doesn't run beside others, the handler is waiting for it, so it is saved.
             is_replaced = self.setup.run in ("deploy", "crash")
             may_repeat = is_replaced and contains(self.programs[n], "parallel")
             repeats = interrupted[name] if may_repeat and self.setup.handler != "tx" else 0
-            problems[n] += self.effect_problems(name, effects[name], self.expected[n], repeats)
+            problems[n] += self.effect_problems(
+                name, requests[name], effects[name], self.expected[n], repeats
+            )
         for adapter in self.adapters:
             for event in events(adapter, "step"):
                 if event["late"]:
@@ -303,14 +379,18 @@ class Batch:
         elif state == "dead" and error and not re.search("injected failure|was interrupted", error):
             yield f"the job died of an unexpected error: {error}"
 
-    def effect_problems(self, name, values, expected, repeats):
+    def effect_problems(self, name, values, count, expected, repeats):
         if name not in expected.effects:
             yield f"{name} happened, but does not in a plain call"
             return
         is_rolled_back = self.setup.handler == "tx" and expected.state == "dead"
         is_optional = self.setup.run == "cancel" or is_rolled_back or name in expected.optional
-        if not (not is_optional) <= len(values) <= 1 + repeats:
-            yield f"{name} happened {len(values)} times"
+        if values and count == 0:
+            yield f"the provider skipped {name}, because the replaced job had used its key"
+        elif not (not is_optional) <= count <= 1:
+            yield f"{name} happened {count} times"
+        elif len(values) > 1 + repeats + expected.lost_responses[name]:
+            yield f"{name} was sent {len(values)} times"
         wanted = json.dumps(expected.effects[name])  # as text, so that key order counts
         for value in {json.dumps(value) for value in values} - {wanted}:
             yield f"{name} received {value} instead of {wanted}"
