@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 
 	"jobq/internal/pgjson"
 )
@@ -44,9 +45,9 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 		}
 		j.checkpoint.Store(&text)
 		used := j.usedNames()
-		if used.checkpoints.Add(1); used.resumed.Load() && !used.checkpointMoved.Load() {
+		if used.checkpoints.Add(1); used.readers != nil && !used.checkpointMoved {
 			earlier, _ := j.store.findStep(checkpointStep)
-			used.checkpointMoved.Store(!bytes.Equal(pgjson.AsStored(earlier), pgjson.AsStored(text)))
+			used.checkpointMoved = !bytes.Equal(pgjson.AsStored(earlier), pgjson.AsStored(text))
 		}
 		if isCancelled {
 			return j.interruptIfAborted(ctx, abortErrors[AbortCancelled])
@@ -63,7 +64,7 @@ func Checkpoint[T any](job *Job) (value T, found bool, err error) {
 	if saved := job.checkpoint.Load(); saved != nil {
 		text, found = pgjson.AsStored(*saved), true
 	} else {
-		job.usedNames().resumed.Store(true)
+		job.recordCheckpointReader()
 	}
 	if !found {
 		return value, false, nil
@@ -72,4 +73,28 @@ func Checkpoint[T any](job *Job) (value T, found bool, err error) {
 		err = fmt.Errorf("jobq: cannot decode the checkpoint: %w", err)
 	}
 	return value, true, err
+}
+
+func (j *Job) recordCheckpointReader() {
+	reader, used := j.callingStep(), j.usedNames()
+	j.checkpointMu.Lock()
+	defer j.checkpointMu.Unlock()
+	if !slices.Contains(used.readers, reader) {
+		used.readers = append(used.readers, reader)
+	}
+}
+
+// checkWaitReplay rejects the replay of a finished wait by code that has resumed from a checkpoint
+// and moved on. That code probably means a new wait, and must not get the old one's signal. A step
+// that doesn't enclose the wait may read the checkpoint, because replays skip that step.
+func (j *Job) checkWaitReplay(ctx context.Context, used *usedNames, wait string) error {
+	j.checkpointMu.Lock()
+	defer j.checkpointMu.Unlock()
+	enclosesWait := func(reader *stepScope) bool { return reader == nil || j.scope(ctx).isInside(reader) }
+	if !used.checkpointMoved || !slices.ContainsFunc(used.readers, enclosesWait) {
+		return nil
+	}
+	return j.failFatally(fmt.Errorf("jobq: wait %q already finished in an earlier run, and the "+
+		"checkpoint has changed since. If this is a new wait, put the cursor in its name. If it "+
+		"follows a loop that saves checkpoints, put that loop inside a step", wait))
 }

@@ -68,3 +68,55 @@ func TestAbortedHandlerCanSaveCheckpoint(t *testing.T) {
 	equal(t, "stored checkpoint",
 		value(t, "SELECT result FROM jobq.steps WHERE job_id = $1", id), 7)
 }
+
+// The loop pays one part, saves its cursor, and waits for the next approval.
+func TestOneApprovalReleasesOnePayment(t *testing.T) {
+	for wait, want := range map[string]string{"approved": "dead", "approved {part}": "suspended"} {
+		t.Run(want, func(t *testing.T) {
+			queues(t, "payouts")
+			kind, paid := jobq.Define[int]("pay", "payouts"), 0
+			w := worker(t, jobq.Queues{"payouts": 1})
+			name := func(part int) string { return strings.ReplaceAll(wait, "{part}", fmt.Sprint(part)) }
+			jobq.Handle(w, kind, func(ctx context.Context, parts int, job *jobq.Job) (any, error) {
+				part, _, err := jobq.Checkpoint[int](job)
+				for ; part < parts && err == nil; part++ {
+					paid++
+					check(job.SaveCheckpoint(ctx, part+1))
+					_, err = job.Suspend(ctx, name(part), jobq.Forever, nil)
+				}
+				return nil, err
+			})
+			id := must(kind.Enqueue(ctx, pool, 3))
+			check(w.RunAll(ctx, 0))
+			must(jobq.Signal(ctx, pool, id, name(0), nil))
+			_ = w.RunAll(ctx, 0)
+			equal(t, "payments", paid, 2)
+			equal(t, "state", value(t, "SELECT state FROM jobq.job($1)", id), want)
+		})
+	}
+}
+
+// A deploy moves the loop into a step while the job is suspended, so that step runs once more.
+func TestLoopInAStepMayPrecedeAWait(t *testing.T) {
+	name := queue(t, "")
+	kind, isDeployed := jobq.Define[int]("import", name), false
+	w := worker(t, jobq.Queues{name: 1})
+	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
+		loop := func(ctx context.Context) (any, error) {
+			page, _, _ := jobq.Checkpoint[int](job)
+			return nil, job.SaveCheckpoint(ctx, page+1)
+		}
+		if isDeployed {
+			must(jobq.Step(ctx, job, "loop", loop))
+		} else {
+			must(loop(ctx))
+		}
+		return job.Suspend(ctx, "approved", jobq.Forever, nil)
+	})
+	id := must(kind.Enqueue(ctx, pool, 0))
+	check(w.RunAll(ctx, 0))
+	isDeployed = true
+	must(jobq.Signal(ctx, pool, id, "approved", nil))
+	check(w.RunAll(ctx, 0))
+	equal(t, "job outcome", value(t, state, name), "completed 1 true")
+}

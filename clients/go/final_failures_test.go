@@ -151,12 +151,11 @@ func TestStepFailedJoinedWithErrSuspendedCommits(t *testing.T) {
 	jobq.HandleTx(w, kind, pool,
 		func(ctx context.Context, _ int, job *jobq.Job, _ pgx.Tx) (any, error) {
 			payErr := stepWith(ctx, job, "pay", jobq.Discard("declined"))
-			_, waitErr := job.Suspend(ctx, "refunded", jobq.Forever, nil)
-			return nil, errors.Join(payErr, waitErr)
+			return nil, errors.Join(payErr, job.ContinueAsNew(ctx, 0, jobq.Delay(time.Hour)))
 		})
 	must(kind.Enqueue(ctx, pool, 0))
 	check(w.Run(ctx))
-	equal(t, "job state", strings.Fields(value(t, state, t.Name()))[0], "suspended")
+	equal(t, "job state", strings.Fields(value(t, state, t.Name()))[0], "delayed")
 }
 
 func TestBackoffIsCalledOnceForAWrappedStepError(t *testing.T) {

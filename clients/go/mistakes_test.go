@@ -119,7 +119,7 @@ func TestStepRejectsOuterContextUnlessParallel(t *testing.T) {
 		[]any{"[false,false,true,false,true]", nil})
 }
 
-func TestTransactionRetryReusesStepAndWaitNames(t *testing.T) {
+func TestTransactionRetryReusesStepNames(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("wait", name)
 	w := worker(t, jobq.Queues{name: 1})
@@ -128,7 +128,7 @@ func TestTransactionRetryReusesStepAndWaitNames(t *testing.T) {
 		func(ctx context.Context, _ int, job *jobq.Job, _ pgx.Tx) (any, error) {
 			_, err := jobq.Step(ctx, job, "round", func(ctx context.Context) (bool, error) {
 				end := make(chan error) // ctx identifies the step, even in another goroutine
-				go func() { _, err := job.Suspend(ctx, "vote", jobq.Forever, nil); end <- err }()
+				go func() { end <- stepWith(ctx, job, "vote", nil) }()
 				return true, <-end
 			})
 			if tries++; tries == 1 {
@@ -137,10 +137,9 @@ func TestTransactionRetryReusesStepAndWaitNames(t *testing.T) {
 			return tries, err
 		})
 	id, _ := kind.Enqueue(ctx, pool, 1)
-	_, _ = jobq.Signal(ctx, pool, id, "vote", nil)
 	start(t, w)
 	untilValue(t, "completed 1 2", state, name)
-	untilValue(t, "round/vote", "SELECT name FROM jobq._timeline($1) WHERE kind = 'wait'", id)
+	untilValue(t, "1", "SELECT count(*) FROM jobq._timeline($1) WHERE name = 'round/vote'", id)
 }
 
 func TestPerformDeliversRepeatedSignalsInOrder(t *testing.T) {

@@ -21,9 +21,9 @@ func TestPerformRunsRounds(t *testing.T) {
 		if len(seen) == 2 {
 			return seen, nil
 		}
-		var word string
-		if _, err := job.Suspend(ctx, "word", jobq.Forever, &word); err != nil {
-			return nil, err
+		word := "-"
+		if job.Name == "plain" {
+			must(job.Suspend(ctx, "word", jobq.Forever, &word))
 		}
 		return nil, job.ContinueAsNew(ctx, append(seen, job.IdempotencyKey()+" "+word))
 	}
@@ -33,11 +33,13 @@ func TestPerformRunsRounds(t *testing.T) {
 		func(ctx context.Context, seen []string, job *jobq.Job, _ pgx.Tx) (any, error) {
 			return collect(ctx, seen, job)
 		})
-	for _, kind := range []jobq.Definition[[]string]{plain, inTx} {
+	for want, kind := range map[string]jobq.Definition[[]string]{
+		`["0 a","0r2 b"]`: plain, `["0 -","0r2 -"]`: inTx,
+	} {
 		result, err := jobq.Perform(ctx, w, kind, nil,
 			jobq.InitialCheckpoint(1), jobq.Signals{"word": "a"}, jobq.Signals{"word": "b"})
 		equal(t, "Perform() error", err, nil)
-		equal(t, "result", string(result), `["0 a","0r2 b"]`)
+		equal(t, "result", string(result), want)
 	}
 }
 

@@ -22,9 +22,11 @@ type usedNames struct {
 	attempts sync.Map // maps the name of a step with MaxAttempts to its *stepAttempts
 	failures finalFailures
 
-	checkpoints     atomic.Int64 // how many this run has saved
-	resumed         atomic.Bool  // this run has read the checkpoint before saving one
-	checkpointMoved atomic.Bool  // and has then saved a different one
+	checkpoints atomic.Int64 // how many this run has saved
+
+	// Protected by the job's checkpointMu.
+	readers         []*stepScope // the steps, or nil for the handler, that read an earlier run's checkpoint
+	checkpointMoved bool         // a different one has been saved since
 
 	// Only the job's open wait uses these fields.
 	checkpointsAt map[string]int64 // the value of checkpoints when each name last returned
@@ -80,6 +82,25 @@ func inspectStack() (stepDepth int, onHandlerGoroutine bool) {
 	return stepDepth, onHandlerGoroutine
 }
 
+// callingStep returns the step that a caller without a context is in. It returns nil if there is
+// none, or if parallel steps make that ambiguous.
+func (j *Job) callingStep() (caller *stepScope) {
+	if j.stepCount.Load() == 0 {
+		return nil
+	}
+	depth, _ := inspectStack()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, step := range j.runningSteps {
+		if step.depth == depth && caller != nil {
+			return nil
+		} else if step.depth == depth {
+			caller = step
+		}
+	}
+	return caller
+}
+
 // nextWaitName numbers repeated waits with the same name ("vote", "vote#2" and so on), so that each
 // one consumes a different signal.
 func (n *usedNames) nextWaitName(name string) string {
@@ -113,17 +134,6 @@ func (j *Job) checkWaitName(used *usedNames, name string, signals []string) erro
 		"replay would receive the earlier signals again: put the cursor in the name, as in "+
 		"job.SuspendAny(ctx, fmt.Sprint(%q, cursor), %#v, timeout, &value)",
 		name, name[strings.LastIndexByte(name, '/')+1:]+" ", signals))
-}
-
-// checkWaitReplay rejects the replay of a finished wait by a run that has moved on from its
-// checkpoint. The wait probably belongs to a later round of a loop, and would get an old signal.
-func (j *Job) checkWaitReplay(used *usedNames, wait string) error {
-	if !used.checkpointMoved.Load() {
-		return nil
-	}
-	return j.failFatally(fmt.Errorf("jobq: wait %q already finished in an earlier run, and the "+
-		"checkpoint has changed since. If this is a new wait, put the cursor in its name. If it "+
-		"follows a loop that saves checkpoints, put that loop inside a step", wait))
 }
 
 // useName takes a qualified name for a step or child call. It is a fatal mistake to use a name

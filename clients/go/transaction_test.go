@@ -43,14 +43,17 @@ func TestHandleTxWritesOnce(t *testing.T) {
 		case what == "COMMIT and fail":
 			_, _ = tx.Exec(ctx, "COMMIT")
 			err = errors.New("too late")
+		case what == "COMMIT, BEGIN and fail":
+			_, _ = tx.Exec(ctx, "COMMIT")
+			_, _ = tx.Exec(ctx, "BEGIN")
+			err = errors.New("too late")
 		case what == "ignore ErrSuspended":
-			_, _ = job.Suspend(ctx, "never", jobq.Forever, nil)
+			_ = job.ContinueAsNew(ctx, "")
 			if job.Attempt > 1 {
 				err = jobq.Discard("enough")
 			}
-		case what == "suspend and fail" && job.Attempt == 1:
-			_, err = job.Suspend(ctx, "never", jobq.Forever, nil)
-			err = errors.Join(err, errors.New("undone"))
+		case what == "continue and fail" && job.Attempt == 1:
+			err = errors.Join(job.ContinueAsNew(ctx, ""), errors.New("undone"))
 		case what == "no JSON":
 			return func() {}, err
 		case what == "fail" && job.Attempt == 1:
@@ -65,8 +68,9 @@ func TestHandleTxWritesOnce(t *testing.T) {
 	checkOutcome(t, kind, "commit", "dead 1 0 must not commit")
 	checkOutcome(t, kind, "rollback", "dead 1 0 must not commit")
 	checkOutcome(t, kind, "COMMIT and fail", "dead 1 1 must not commit")
+	checkOutcome(t, kind, "COMMIT, BEGIN and fail", "dead 1 1 must not commit")
 	checkOutcome(t, kind, "ignore ErrSuspended", "dead 2 0")
-	checkOutcome(t, kind, "suspend and fail", "completed 2 1")
+	checkOutcome(t, kind, "continue and fail", "completed 2 1")
 	checkOutcome(t, kind, "no JSON", "completed 1 1")
 	checkOutcome(t, kind, "fail", "completed 2 1")
 	checkOutcome(t, kind, "break", "completed 2 1")
@@ -83,6 +87,9 @@ func TestHandleSQLWritesOnce(t *testing.T) {
 			err = tx.Commit()
 		case what == "commit and fail":
 			_, err = tx.Commit(), errors.New("too late")
+		case what == "COMMIT and panic":
+			_, _ = tx.ExecContext(ctx, "COMMIT")
+			panic("too late")
 		case what == "break" && job.Attempt == 1:
 			_, _ = tx.ExecContext(ctx, terminate)
 		}
@@ -92,6 +99,7 @@ func TestHandleSQLWritesOnce(t *testing.T) {
 	start(t, w)
 	checkOutcome(t, kind, "commit", "dead 1 1 must not commit")
 	checkOutcome(t, kind, "commit and fail", "dead 1 1 must not commit")
+	checkOutcome(t, kind, "COMMIT and panic", "dead 1 1 must not commit")
 	checkOutcome(t, kind, "break", "completed 2 1")
 }
 

@@ -400,7 +400,7 @@ func TestWorkerUsesTwoConnectionsForManyQueues(t *testing.T) {
 		run(t, "SELECT jobq.create_queue('"+name+"')")
 	}
 	w := worker(t, queues, jobq.Name("many"))
-	jobq.Handle(w, jobq.Define[int]("do", ""), func(context.Context, int, *jobq.Job) (any, error) {
+	jobq.Handle(w, jobq.Define[int]("do", "many-*"), func(context.Context, int, *jobq.Job) (any, error) {
 		time.Sleep(time.Millisecond)
 		return nil, nil
 	})
@@ -416,7 +416,7 @@ func TestWorkerSurvivesDisconnectsAndMissingQueue(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 10, "comes later": 1}, jobq.Name("broken"))
-	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
+	jobq.Handle(w, kind.WithQueue("*"), func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 	start(t, w)
 	jobs := 0
 	for range 20 {
@@ -666,7 +666,7 @@ func TestRunAllHonorsRateLimitAndReturnsErrors(t *testing.T) {
 }
 
 func TestWrongQueueNameProducesHint(t *testing.T) {
-	_, err := jobq.Define[int]("do", "mail*").Enqueue(ctx, pool, 1)
+	_, err := jobq.Define[int]("do", "mail*eu").Enqueue(ctx, pool, 1)
 	var e *pgconn.PgError
 	if !errors.As(err, &e) || e.Hint == "" || !strings.Contains(err.Error(), e.Hint) {
 		t.Errorf("Enqueue() error = %v, want it to include the server's hint", err)

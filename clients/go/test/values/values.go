@@ -48,9 +48,12 @@ type (
 	node   struct{ Next *node }
 	oneWay struct{ cents int }
 	twoWay struct{ text string }
+	secret string
 )
 
 func (v oneWay) MarshalJSON() ([]byte, error) { return json.Marshal(object{"cents": v.cents}) }
+
+func (secret) MarshalText() ([]byte, error) { return []byte("[REDACTED]"), nil }
 
 func (v twoWay) MarshalJSON() ([]byte, error) { return json.Marshal(v.text) }
 
@@ -105,6 +108,7 @@ func addValues(s *suite) {
 	add(s, "ambiguous_field", ambiguous{exported{1}, other{2}})
 	add(s, "embedded_time", stamped{moment, "a"})
 	add(s, "big_int_by_value", struct{ N big.Int }{*big.NewInt(1)})
+	add(s, "masked", struct{ Password secret }{"hunter2"})
 	add(s, "error", object{"err": errors.New("a")})
 	add(s, "invalid_utf8", "a\xffb")
 	add(s, "invalid_utf8_key", map[string]int{"\xff": 1})
