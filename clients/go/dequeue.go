@@ -32,12 +32,12 @@ func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, e
 func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*jobRun, err error) {
 	// Keep this statement short: behind a pooler, it is parsed and planned on every call.
 	err = c.conn.Query(wait,
-		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8, $9)",
+		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8, $9, $10)",
 		[]dbconn.Param{
 			r.names(), dbconn.Text(strconv.Itoa(r.maxJobs)), dbconn.Text(c.name),
 			dbconn.Text(formatInterval(wait)), c.groups,
 			dbconn.Text(intArray(r.queueLimits)), dbconn.Text(strconv.Itoa(maxClaimBytes)),
-			dbconn.Text(intArray(r.groupBatchSizes)), r.id.param(),
+			dbconn.Text(intArray(r.groupBatchSizes)), r.id.param(), {Value: c.handlerLimits},
 		},
 		func(row [][]byte) {
 			if row[0] != nil {

@@ -104,7 +104,7 @@ func (in *inlineRunner) runReady(queues, stopAt string) (ran bool) {
 func (in *inlineRunner) claim(queues string) *jobRun {
 	text := in.queryValue(`SELECT jobq._dequeue_any(
 		ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)), 1, '1 hour', 'RunAll',
-		NULL, NULL, NULL, NULL, NULL, NULL, NULL)`, queues)
+		NULL, NULL, NULL, NULL, NULL, NULL, NULL, nullif($2::text, ''))`, queues, in.limits)
 	_, line, found := strings.Cut(strings.TrimSuffix(text, "]]"), ",\n[")
 	if !found {
 		return nil

@@ -666,10 +666,10 @@ func TestRunAllHonorsRateLimitAndReturnsErrors(t *testing.T) {
 }
 
 func TestWrongQueueNameProducesHint(t *testing.T) {
-	_, err := jobq.Define[int]("do", "mail*eu").Enqueue(ctx, pool, 1)
+	_, err := jobq.CreateQueue(ctx, pool, "mail*")
 	var e *pgconn.PgError
 	if !errors.As(err, &e) || e.Hint == "" || !strings.Contains(err.Error(), e.Hint) {
-		t.Errorf("Enqueue() error = %v, want it to include the server's hint", err)
+		t.Errorf("CreateQueue() error = %v, want it to include the server's hint", err)
 	}
 	kind := jobq.Define[int]("do", "mial")
 	for _, name := range []string{"mail", "mial"} {
