@@ -61,7 +61,9 @@ class Setup:
     def is_possible(self):
         if self.handler == "subprocess" and self.library == "go":
             return False
-        if self.run in ("replace", "graceful"):  # a transaction has no provider or limited steps
+        if self.run == "replace":  # the server decides, so one kind of handler is enough
+            return self.handler == "plain"
+        if self.run == "graceful":  # a transaction has no steps with their own attempts
             return self.handler in ("plain", "subprocess")
         return self.run == "fail" or self.handler not in ("perform", "inline")
 
