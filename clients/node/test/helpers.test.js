@@ -343,3 +343,23 @@ test("a step that outlives its handler does not abort runAll()'s transaction", a
 	assert.equal((await getJob(client, id)).state, 'completed');
 	await client.query('ROLLBACK');
 });
+
+test("runAll() applies a handler's attempt limit to a job from SQL", async (t) => {
+	const job = defineJob('charge', { queue: await queue(t), maxAttempts: 1 });
+	new Worker(url, { queues: {} }).handle(job, () => assert.fail('declined'));
+	const pool = new Pool({ connectionString: url });
+	const client = await pool.connect();
+	try {
+		for (const target of [url, client]) {
+			if (target === client) await client.query('BEGIN');
+			const enqueue = "SELECT jobq.enqueue($1, '{}', 'charge') AS id";
+			const [{ id }] = (await client.query(enqueue, [job.queue])).rows;
+			await runAll(target, [job], { ignoreErrors: true });
+			const { state, attempt } = await getJob(client, id);
+			assert.deepEqual([state, attempt], ['dead', 1]);
+		}
+	} finally {
+		client.release();
+		await pool.end();
+	}
+});

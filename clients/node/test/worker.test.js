@@ -3,6 +3,7 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
+const { execFileSync } = require('child_process');
 const { setTimeout: sleep, setImmediate } = require('timers/promises');
 const { AsyncLocalStorage } = require('async_hooks');
 const { Client, Pool } = require('pg');
@@ -152,7 +153,8 @@ test('a worker can process more than 64 queues', async (t) => {
 	const names = [];
 	for (let i = 0; i < 70; i++) names.push(await queue(t));
 	const jobs = names.map((name) => defineJob('one', { queue: name }));
-	work(t, Object.fromEntries(names.map((name) => [name, 1])), [[jobs[0], () => 'done']]);
+	const anyQueue = defineJob('one', { queue: '*' });
+	work(t, Object.fromEntries(names.map((name) => [name, 1])), [[anyQueue, () => 'done']]);
 	const ids = [];
 	for (const job of jobs) ids.push(await job.enqueue({ query: sql }));
 	await untilJobs(ids, 'completed');
@@ -649,4 +651,23 @@ test('a direct connection prepares frequent statements, even after reconnecting'
 	await assert.rejects(complete('{}'), { disconnected: true });
 	await complete('{}');
 	assert.deepEqual(await connection.query('SELECT FROM pg_prepared_statements', [], 60000), []);
+});
+
+test('a job that arrives while a handler blocks the event loop does not time out', async (t) => {
+	const scan = defineJob('scan', { queue: await queue(t) });
+	const mail = defineJob('mail', { queue: await queue(t), timeout: '1 s', maxAttempts: 1 });
+	const enqueueAndLinger = `const db = new (require('pg').Pool)({ connectionString: '${url}' });
+		db.query("SELECT jobq.enqueue('${mail.queue}', '{}', 'mail') FROM pg_sleep(0.1)")
+			.then(() => db.query('SELECT pg_sleep(2)')).then(() => db.end())`;
+	const block = async () => {
+		await sql('SELECT'); // the worker sends its next claim in the meantime
+		execFileSync(process.execPath, ['-e', enqueueAndLinger], { cwd: __dirname });
+	};
+	work(t, { [scan.queue]: 1, [mail.queue]: 1 }, [
+		[scan, block],
+		[mail, () => {}],
+	]);
+	await untilJobs([await scan.enqueue({ query: sql }, {})], 'completed');
+	const [{ id }] = await sql('SELECT job_id AS id FROM jobq.jobs WHERE queue = $1', [mail.queue]);
+	await untilJobs([id], 'completed');
 });

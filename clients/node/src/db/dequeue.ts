@@ -29,6 +29,8 @@ export const CRASH_USES_ATTEMPT = 1;
 export const IS_CHILD = 2;
 export const HAS_FINISHED_WAITS = 4;
 export const IS_BATCH_MEMBER = 8;
+export const HAS_HANDLER_TIMEOUT = 16;
+export const HAS_QUEUE_TIMEOUT = 32;
 
 export type ClaimResponse = [elapsed: number, ...rows: ClaimRow[]];
 

@@ -4,6 +4,8 @@ import {
 	RawPayload,
 	CRASH_USES_ATTEMPT,
 	HAS_FINISHED_WAITS,
+	HAS_HANDLER_TIMEOUT,
+	HAS_QUEUE_TIMEOUT,
 	IS_BATCH_MEMBER,
 	IS_CHILD,
 	type ClaimRow,
@@ -65,6 +67,7 @@ export class JobRun extends Lifecycle {
 	chunk: JobChunk<JobRun> | null = null;
 	timeoutTimer?: NodeJS.Timeout;
 	retryPlans: Map<string, RetryPlan> | null = null; // see planRetry()
+	#flags;
 	#payload: unknown;
 	#enqueuedAt; // microseconds since the Unix epoch
 
@@ -93,6 +96,7 @@ export class JobRun extends Lifecycle {
 		this.isChild = (row[15] & IS_CHILD) !== 0;
 		this.isBatchMember = (row[15] & IS_BATCH_MEMBER) !== 0;
 		this.hasFinishedWaits = (row[15] & HAS_FINISHED_WAITS) !== 0;
+		this.#flags = row[15];
 		this.round = row[16];
 		this.unreachedWait = row[17];
 		this.leaseExpiresAt = claimedAt + this.leaseDuration;
@@ -119,10 +123,10 @@ export class JobRun extends Lifecycle {
 	timeoutMessage() {
 		const ms = this.timeout;
 		const duration = ms < 950 ? `${ms} ms` : `${Math.round(ms / 100) / 10} s`;
-		return (
-			`timed out after ${duration}. ` +
-			'If the job needs longer, increase the timeout on the job or its queue'
-		);
+		let owner = "the job's";
+		if (this.#flags & HAS_HANDLER_TIMEOUT) owner = "its handler's";
+		else if (this.#flags & HAS_QUEUE_TIMEOUT) owner = "its queue's";
+		return `timed out after ${duration}. If the job needs longer, increase ${owner} timeout`;
 	}
 
 	toString() {

@@ -17,6 +17,7 @@ type Named = Pick<Registration, 'name' | 'queue' | 'limits'>;
 
 // jobq._dequeue_any() repeats this choice to apply the handlers' limits, so keep the two in sync.
 export class HandlerRegistry<Entry extends Named = Registration> {
+	hasTimeout = false; // some handler declares a timeout
 	#byQueue = new Map<string, Map<string, Entry>>();
 	#patterns: string[] = []; // longest first
 	#limits: string | null | undefined; // undefined until it is needed
@@ -29,6 +30,7 @@ export class HandlerRegistry<Entry extends Named = Registration> {
 				this.#patterns = [...this.#patterns, queue].sort((a, b) => b.length - a.length);
 		}
 		this.#byQueue.get(queue)!.set(name, definition);
+		this.hasTimeout ||= definition.limits.timeout !== undefined;
 		this.#limits = undefined;
 	}
 

@@ -70,7 +70,7 @@ export class JobRunner {
 		this.results = results;
 	}
 
-	findDefinition(run: JobRun): Registration | undefined {
+	#findDefinition(run: JobRun): Registration | undefined {
 		return this.#definitions.forJob(run);
 	}
 
@@ -144,7 +144,7 @@ export class JobRunner {
 			this.#advanceSlot(run, false);
 			return;
 		}
-		const definition = this.findDefinition(run);
+		const definition = this.#findDefinition(run);
 		if (run.abortReason === 'cancelled' || !definition) {
 			if (definition) this.#cancel(run);
 			else this.#releaseUnhandled(run);
@@ -158,7 +158,7 @@ export class JobRunner {
 	// Opens a chunk in this job's slot. We wait for more jobs for at most half of the job's
 	// remaining timeout.
 	#openChunk(run: JobRun, definition: Registration): void {
-		const chunk = new JobChunk(definition, run, (member) => this.findDefinition(member));
+		const chunk = new JobChunk(definition, run, (member) => this.#findDefinition(member));
 		const wait = Math.min(chunk.handler.wait, (run.deadline - performance.now()) / 2);
 		run.slots.openChunks.add(chunk);
 		chunk.timer = setTimeout(() => this.#runChunk(run.slots, chunk), wait);
@@ -166,7 +166,7 @@ export class JobRunner {
 	}
 
 	#fillChunk(slots: QueueSlots<JobRun>, chunk: JobChunk<JobRun>): void {
-		const findDefinition = (member: JobRun) => this.findDefinition(member);
+		const findDefinition = (member: JobRun) => this.#findDefinition(member);
 		slots.takeMatching((run) => {
 			const accepted = chunk.accepts(run, findDefinition);
 			if (accepted) chunk.add(run, findDefinition);
@@ -183,7 +183,7 @@ export class JobRunner {
 			if (run.nextInGroup) this.#release(run.nextInGroup);
 		}
 		if (chunk.size === 0) this.#freeSlot(slots);
-		for (const run of chunk.runs) this.#startHandler(run, this.findDefinition(run)!);
+		for (const run of chunk.runs) this.#startHandler(run, this.#findDefinition(run)!);
 	}
 
 	#startHandler(run: JobRun, definition: Registration): void {
@@ -422,7 +422,7 @@ export class JobRunner {
 		const isExplicit = error instanceof RetryIn || error instanceof Discard;
 		const text = errorText(error, run.failures.notes);
 		this.#logFailure(run, text, isExplicit ? {} : { err: error });
-		const { backoff } = this.findDefinition(run)!;
+		const { backoff } = this.#findDefinition(run)!;
 		this.results.fail(run, text, planRetry(backoff, run, error, this.#log));
 	}
 
