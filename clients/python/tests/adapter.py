@@ -25,7 +25,7 @@ from typing import Any
 
 import psycopg
 from drivers import TRANSACTIONS, transact
-from programs import THREADS, Program, answer_of, in_parallel, maybe_plain, pause, tell
+from programs import THREADS, Program, answer_of, in_parallel, maybe_plain, pause, sleep, tell
 
 import jobq
 from jobq.errors import sqlstate
@@ -80,19 +80,6 @@ def native_options(options: dict[str, Any] | None) -> dict[str, Any]:
     return {name: native(value) for name, value in (options or {}).items()}
 
 
-async def sleep(seconds: float, job: jobq.Job) -> None:
-    end = time.monotonic() + seconds
-    try:
-        while THREADS and (left := end - time.monotonic()) > 0:
-            time.sleep(min(left, 0.1))  # noqa: ASYNC251
-            job.check()
-        if not THREADS:
-            await asyncio.sleep(seconds)
-    except asyncio.CancelledError:
-        tell(event="aborted", job=str(job.id), reason=job.reason)
-        raise
-
-
 async def deaf(seconds: float, job: jobq.Job) -> None:
     end = time.monotonic() + seconds
     while (left := end - time.monotonic()) > 0:
@@ -108,6 +95,23 @@ async def deaf(seconds: float, job: jobq.Job) -> None:
 def run_step(job: jobq.Job, name: str, value: Any) -> Any:
     tell(event="step", job=str(job.id), name=name)
     return value
+
+
+async def limited_step(job: jobq.Job, db: Any, name: str, limit: int, *action: Any) -> None:
+    has_started = False
+
+    def work() -> Any:
+        nonlocal has_started
+        has_started = True
+        tell(event="step", job=str(job.id), name=name)
+        return maybe_plain(act)(*action, job, db)
+
+    try:
+        await answer_of(job.step(name, work, max_attempts=limit))
+    except asyncio.CancelledError:
+        if job.reason == "stop" and not has_started:
+            tell(event="aborted", job=str(job.id), reason=job.reason)
+        raise
 
 
 async def tally(job: jobq.Job, counts: list[int], rounds: int) -> list[int]:
@@ -199,12 +203,7 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "in_step":
         await answer_of(job.step(value[0], lambda: maybe_plain(act)(value[1], value[2], job, db)))
     elif kind == "limited":
-
-        def work() -> Any:
-            tell(event="step", job=str(job.id), name=value[0])
-            return maybe_plain(act)(value[2], value[3], job, db)
-
-        await answer_of(job.step(value[0], work, max_attempts=value[1]))
+        await limited_step(job, db, *value)
     elif kind == "continue":
         await answer_of(job.continue_as_new(value[0], delay=value[1]))
     elif kind == "tally":
@@ -243,6 +242,8 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
         return "x" * value
     elif kind == "parallel":
         await in_parallel(lambda action: act(*next(iter(action.items())), job, db), value)
+    elif kind == "sequence":
+        return await act_in_order(value, job, db)
     elif kind == "after":
         await pause(value[0] / 1000)
         return await act(*next(iter(value[1].items())), job, db)
@@ -251,6 +252,15 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "exit":
         os._exit(value)
     return None
+
+
+async def act_in_order(actions: list[dict[str, Any]], job: jobq.Job, db: Any) -> Any:
+    result = None
+    for action in actions:
+        for kind, value in action.items():
+            answer = await act(kind, value, job, db)
+            result = result if answer is None else answer
+    return result
 
 
 async def play(actions: list[dict[str, Any]], job: jobq.Job, db: Any = None) -> Any:
@@ -266,12 +276,8 @@ async def play(actions: list[dict[str, Any]], job: jobq.Job, db: Any = None) -> 
         enqueued_at=(job.enqueued_at - EPOCH) // MILLISECOND,
     )
     how = "raised"
-    result = None
     try:
-        for action in actions:
-            for kind, value in action.items():
-                answer = await act(kind, value, job, db)
-                result = result if answer is None else answer
+        result = await act_in_order(actions, job, db)
         how = "returned"
     finally:
         tell(event="ended", job=str(job.id), how=how)
@@ -609,8 +615,8 @@ def perform(command: dict[str, Any]) -> Any:
         transact(driver, URL, lambda db: job.schedule(db, *given, **options))
         return None
     if cmd == "signal":
-        job_id = int(command["job"])
-        return transact(driver, URL, lambda db: jobq.signal(db, job_id, command["name"], payload))
+        given = int(command["job"]), command["name"], *([payload] if "payload" in command else [])
+        return transact(driver, URL, lambda db: jobq.signal(db, *given))
     if cmd == "enqueued":
         return transact(driver, URL, lambda db: enqueued(db, job, name))
     if cmd == "client":

@@ -58,6 +58,19 @@ async def pause(seconds: float) -> None:
     await answer_of((time.sleep if THREADS else asyncio.sleep)(seconds))
 
 
+async def sleep(seconds: float, job: jobq.Job) -> None:
+    end = time.monotonic() + seconds
+    try:
+        while THREADS and (left := end - time.monotonic()) > 0:
+            time.sleep(min(left, 0.1))  # noqa: ASYNC251
+            job.check()
+        if not THREADS:
+            await asyncio.sleep(seconds)
+    except asyncio.CancelledError:
+        tell(event="aborted", job=str(job.id), reason=job.reason)
+        raise
+
+
 async def in_parallel(function: Any, items: list[Any]) -> list[Any]:
     """Calls the function for all items at once. Like gather(), it raises the first error early."""
     if not THREADS:
@@ -119,19 +132,25 @@ class Program:
     async def run_effect(self, value: Any, label: str, options: dict[str, Any]) -> Any:
         name = label + self.suffix
 
+        async def record() -> None:
+            if self.db is None:
+                tell(event="effect", name=name, value=value, key=self.job.idempotency_key)
+            else:
+                row = name, json.dumps(value)
+                await answer_of(self.db.execute("INSERT INTO effect VALUES (%s, %s)", row))
+
         async def work() -> Any:
-            if options.get("ms"):
-                await pause(options["ms"] / 1000)
+            if seconds := options.get("ms", 0) / 1000:
+                await (sleep(seconds, self.job) if options.get("abortable") else pause(seconds))
+            if options.get("lost"):
+                await record()
             if any(once(f"failed-{name}-{n}") for n in range(options.get("fail", 0))):
                 kind = jobq.Discard if options.get("discard") else RuntimeError
                 raise kind(f"injected failure in {name}")
             if options.get("hold") and once(f"held-{label}"):
                 await self.hold_until_aborted()
-            if self.db is None:
-                tell(event="effect", name=name, value=value)
-            else:
-                row = name, json.dumps(value)
-                await answer_of(self.db.execute("INSERT INTO effect VALUES (%s, %s)", row))
+            if not options.get("lost"):
+                await record()
             return {"name": name, "id": 1}
 
         for _ in range(options.get("tries", 1) - 1):

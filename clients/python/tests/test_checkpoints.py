@@ -88,3 +88,38 @@ def test_a_retried_transaction_sees_the_committed_checkpoint(db, queue, jobs):
     with working(export):
         assert jobs.states() == ["completed"]
     assert seen == [2, 2]
+
+
+def test_one_approval_does_not_release_two_payments(db, queue, jobs):
+    @jobq.job(queue=queue)
+    def pay(parts, job):
+        for part in range(job.checkpoint or 0, parts):
+            job.save_checkpoint(part + 1)
+            job.suspend("approved")
+
+    jobq.signal(db, pay.enqueue(db, 1), "approved")
+    job_id = pay.enqueue(db, 3)
+    with working(pay):
+        assert jobs.states() == ["completed", "suspended"]
+        jobq.signal(db, job_id, "approved")
+        assert jobs.states() == ["completed", "dead"]
+    assert 'wait "approved" already finished' in jobq.get_job(db, job_id).last_error
+
+
+def test_moving_a_loop_into_a_step_cures_a_job_that_is_already_suspended(db, queue, jobs):
+    is_deployed = False
+
+    @jobq.job(queue=queue)
+    def load(_, job):
+        def loop():
+            job.save_checkpoint((job.checkpoint or 0) + 1)
+
+        job.step("load", loop) if is_deployed else loop()
+        job.suspend("approved")
+
+    job_id = load.enqueue(db, None)
+    with working(load):
+        assert jobs.states() == ["suspended"]
+        is_deployed = True
+        jobq.signal(db, job_id, "approved")
+        assert jobs.states() == ["completed"]

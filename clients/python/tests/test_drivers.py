@@ -276,6 +276,40 @@ def test_explicit_commit_in_a_handler_does_not_duplicate_writes(db, queue, jobs,
         assert "must not commit" in jobs.column("last_error", "state = 'dead'")[0]
 
 
+@pytest.mark.parametrize(
+    "kind", [*transactions_for_jobs(), "psycopg2", "psycopg2 engine", "django"]
+)
+@pytest.mark.parametrize("end", [["COMMIT"], ["COMMIT", "BEGIN", "SELECT 1 / 0"], ["ROLLBACK"]])
+def test_raw_commit_or_rollback_marks_the_job_dead(db, queue, jobs, kind, end):
+    set_up_django(URL)
+    from django.db import transaction
+
+    engine = create_engine(URL.replace("postgresql", "postgresql+psycopg2", 1))
+    begin, is_async, sql = {
+        **transactions_for_jobs(),
+        "psycopg2": (lambda: psycopg2.connect(URL), False, str),
+        "psycopg2 engine": (engine.begin, False, text),
+        "django": (transaction.atomic, False, str),
+    }[kind]
+    db.execute(f'CREATE TABLE "{queue}" ()')
+    statements = list(map(sql, [f'INSERT INTO "{queue}" DEFAULT VALUES', *end]))
+
+    def in_thread(payload, job, tx):
+        for statement in statements:
+            (tx if hasattr(tx, "execute") else tx.cursor()).execute(statement)
+
+    async def in_loop(payload, job, tx):
+        for statement in statements:
+            await tx.execute(statement)
+
+    write = jobq.job(queue=queue, tx=begin)(in_loop if is_async else in_thread)
+    write.enqueue(db, 1)
+    with working(write):
+        assert jobs.states() == ["dead"]
+    assert jobs.column("attempt", "last_error ~ 'must not commit'") == [1]
+    assert len(db.execute(f'TABLE "{queue}"').fetchall()) == end.count("COMMIT")
+
+
 def test_job_is_marked_dead_if_its_handler_commits_and_returns(db, queue, jobs):
     @jobq.job(queue=queue, tx=transactions_for_jobs()["engine"][0])
     def write(payload, job, tx):
@@ -297,7 +331,7 @@ def test_failed_transaction_is_not_mistaken_for_a_commit(db, queue, jobs, kind, 
 
 
 @pytest.mark.parametrize("kind", transactions_for_jobs())
-def test_steps_and_waits_are_part_of_the_transaction(db, queue, jobs, kind):
+def test_steps_and_children_are_part_of_the_transaction(db, queue, jobs, kind):
     begin, is_async, sql = transactions_for_jobs()[kind]
     db.execute(f'CREATE TABLE "{queue}" (try int)')
     child = jobq.job(queue=queue, name="child")(lambda payload: payload)
@@ -317,39 +351,37 @@ def test_steps_and_waits_are_part_of_the_transaction(db, queue, jobs, kind):
         if len(tries) < 3:
             code = "40001" if len(tries) == 1 else "22012"
             yield tx.execute(sql(f"DO $$BEGIN RAISE SQLSTATE '{code}'; END$$"))
-        yield job.run("child", child, 1)
-        yield job.suspend("paid")
+        yield job.start("child", child, 1)
 
     def in_thread(payload, job, tx):
-        return list(calls(job, tx))[2:]
+        list(calls(job, tx))
 
     async def in_loop(payload, job, tx):
-        return [await call for call in calls(job, tx)][2:]
+        for call in calls(job, tx):
+            await call
 
     write = jobq.job(queue=queue, tx=begin)(in_loop if is_async else in_thread)
     job_id = write.enqueue(db, 1)
     with working(write, child):
-        until(lambda: len(tries) == 4 and jobq.get_job(db, job_id).state == "suspended")
-        jobq.signal(db, job_id, "paid", 5)
         assert jobs.states() == ["completed"] * 2
-    assert (jobq.get_job(db, job_id).result, tries) == ([1, 5], [1, 1, 2, 2, 2])
+    assert tries == [1, 1, 2]
     assert db.execute(f'TABLE "{queue}"').fetchall() == [(3,)]
     lines = db.execute("SELECT line FROM jobq.job_log(%s)", [job_id])
-    assert [line for (line,) in lines] == [1, 2, 3, 4, 5]
+    assert [line for (line,) in lines] == [1, 2, 3]
 
 
-def test_suspending_inside_a_savepoint_fails_the_job(db, queue):
+def test_continuing_inside_a_savepoint_fails_the_job(db, queue):
     @jobq.job(queue=queue, tx=psycopg.connect)
     def wait(nested, job, tx):
         tx.execute("SELECT jobq.assert_lease(%s, %s)", [job.id, job.token])
         with tx.transaction() if nested else contextlib.nullcontext():
-            job.suspend("paid")
+            job.continue_as_new(False, delay="1 hour")
 
     with db.transaction(force_rollback=True):
         ids = wait.enqueue_many(db, [False, True], max_attempts=1)
         with pytest.raises(RuntimeError, match="inside a nested transaction"):
             run_all(db, [wait])
-        assert [jobq.get_job(db, one).state for one in ids] == ["suspended", "dead"]
+        assert [jobq.get_job(db, one).state for one in ids] == ["delayed", "dead"]
 
 
 def test_job_fails_if_tx_does_not_begin_a_transaction(db, queue, jobs):

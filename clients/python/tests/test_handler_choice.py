@@ -51,3 +51,11 @@ def test_run_all_waits_for_matching_queues_that_jobs_create(db, queue):
     relay.enqueue(db, 0, queue=f"{queue}-0")
     run_all("", [relay])
     assert jobq.get_queue(db, f"{queue}-3").completed_total == 1
+
+
+def test_run_all_on_a_connection_applies_the_handler_limits(db, queue):
+    charge = jobq.job(queue=queue, name="charge", max_attempts=1)(lambda _: 1 / 0)
+    with db.transaction(force_rollback=True):
+        (job_id,) = db.execute("SELECT jobq.enqueue(%s, name => 'charge')", [queue]).fetchone()
+        run_all(db, [charge], ignore_errors=True)
+        assert jobq.get_job(db, job_id).attempt == 1

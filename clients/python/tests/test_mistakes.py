@@ -140,4 +140,17 @@ def test_timeout_is_logged_with_its_duration_and_the_option_to_change(db, queue,
 
     hang.enqueue(db, 1)
     jobq.Worker("", jobs=[hang], max_jobs=1).run()
-    assert re.search(r"timed out after [\d.]+ m?s\. .* increase the timeout", caplog.text)
+    assert re.search(r"timed out after [\d.]+ m?s\. .* increase the job's timeout", caplog.text)
+
+
+def test_a_signal_cannot_be_none(db):
+    with pytest.raises(ValueError, match="payload cannot be None"):
+        jobq.signal(db, 1, "decision", None)
+    with pytest.raises(ValueError, match="payload cannot be None"):
+        jobq.job(queue="q")(lambda _: None).perform(1, signals={"decision": None})
+
+
+def test_perform_refuses_a_wait_in_a_transactional_handler():
+    pay = jobq.job(queue="q", tx=object)(lambda _, job: job.suspend("paid"))
+    with pytest.raises(RuntimeError, match="a transactional handler cannot wait"):
+        pay.perform(1, signals={"paid": True})

@@ -56,3 +56,29 @@ def test_a_step_cancelled_during_its_last_start_is_interrupted():
         return pickle.loads(pickle.dumps(caught.value)).interrupted
 
     assert asyncio.run(publish.perform(None)) is True
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_stopping_worker_hands_over_a_whole_chunk(db, queue, jobs, is_async):
+    posted = []
+
+    def post(n):
+        posted.append(n)
+        if len(posted) == 1:
+            worker.stop()
+
+    def posts(payloads, jobs):
+        for n, job in zip(payloads, jobs, strict=True):
+            yield job.step("post", lambda n=n: post(n), max_attempts=1)
+
+    async def in_loop(payloads, jobs):
+        return [await call for call in posts(payloads, jobs)]
+
+    handler = in_loop if is_async else lambda payloads, jobs: list(posts(payloads, jobs))
+    publish = jobq.job_many(queue=queue, size=3, wait=60)(handler)
+    publish.enqueue_many(db, [0, 1, 2], max_attempts=1)
+    (worker := jobq.Worker(jobs=[publish])).run()
+    assert (posted, jobs.column("state")) == ([0], ["ready"] * 3)
+    with working(publish):
+        assert jobs.states() == ["completed"] * 3
+    assert sorted(posted) == [0, 1, 2]

@@ -62,13 +62,16 @@ def enqueued[P](db: object, job: Definition[P], queue: str | None = None) -> Any
     check_definition("job", job)
 
     def read(rows: drivers.Rows) -> list[P]:
-        return [job.codec.restore(_text.from_json(text), text) for (text,) in rows]
+        return [
+            job.codec.restore(_text.from_json(text), text, _text.from_json(headers or "{}"))
+            for text, headers in rows
+        ]
 
     queue = queue or job.queue
     operator = "^@" if queue.endswith("*") else "="
     sql = (
-        f"SELECT payload::text FROM jobq.jobs WHERE queue {operator} {{}} AND name = {{}}"
-        " AND state IN ('ready', 'delayed', 'suspended', 'pending') ORDER BY job_id"
+        f"SELECT payload::text, headers::text FROM jobq.jobs WHERE queue {operator} {{}}"
+        " AND name = {} AND state IN ('ready', 'delayed', 'suspended', 'pending') ORDER BY job_id"
     )
     return drivers.run_query(db, sql, [queue.removesuffix("*"), job.name], read)
 

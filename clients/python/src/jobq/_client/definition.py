@@ -18,6 +18,7 @@ from .._job import bulk as _bulk
 from .._job import middleware
 from .._job.actions import CHECKPOINT_STEP
 from .._job.annotations import get_parameters
+from .._job.custom_parse import PARSE_IS_ASYNC
 from .._job.enqueue_options import (
     ChildOptions,
     DefaultOptions,
@@ -30,7 +31,7 @@ from .._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob
 from .._job.payload import PayloadCodec
 from .._job.result_codec import RETURN_NOTHING, ResultCodec, codec_for
 from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
-from .._text import UnreadableJson
+from .._text import UnreadableJson, interval
 from ..errors import ResultDropped, dropped_reason, raise_if_outcome
 from . import declared_schedules
 from .enqueue import check_derived_key, parse_job_id, parse_job_ids, send_jobs
@@ -123,6 +124,8 @@ class Definition[P](BaseDefinition[P]):
             check_function("tx", tx, "a function that begins a transaction, such as engine.begin")
         if parse is not None:
             check_function("parse", parse)
+            if inspect.iscoroutinefunction(parse):
+                raise TypeError(PARSE_IS_ASYNC)
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(
                 "a handler cannot be a generator, because its code would never run: remove the"
@@ -177,6 +180,15 @@ class Definition[P](BaseDefinition[P]):
         declared = self._returns if returns is None else returns
         return codec_for(self.__wrapped__, declared, returns_list=self.bulk is not None)
 
+    def handler_limits(self) -> dict[str, Any]:
+        """Internal: returns the limits for jobs that have none, in the form that a claim sends."""
+        limits = {name: self._defaults.get(name) for name in ("max_attempts", "timeout")}
+        return {
+            name: int(value) if name == "max_attempts" else interval(value)
+            for name, value in limits.items()
+            if value is not None
+        }
+
     def with_middleware(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
         """Internal: returns a copy that is wrapped in a worker's middleware."""
         wrapped = copy.copy(self)
@@ -207,6 +219,7 @@ class Definition[P](BaseDefinition[P]):
         headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
         if len(headers) != len(texts):
             raise ValueError("headers must have one element for each payload")
+        headers = list(map(self.codec.headers_for, payloads, texts, headers, strict=True))
         plan = self._send_plan(function, queue, texts, headers, merged, read, path)
         if function != "schedule" or fixed["name"] is not None:
             return plan
@@ -253,10 +266,11 @@ class Definition[P](BaseDefinition[P]):
         check_options("run_many", options, ChildOptions.__annotations__)
         queue = self._destination(options.get("queue", self.queue))
         headers = options.get("headers") or {}
-        jobs = [
-            NewJob(self.name, queue, json.loads(self.codec.serialize(payload)), dict(headers))
-            for payload in payloads
-        ]
+        jobs = []
+        for payload in payloads:
+            text = self.codec.serialize(payload)
+            job_headers = dict(self.codec.headers_for(payload, text, headers))
+            jobs.append(NewJob(self.name, queue, json.loads(text), job_headers))
         merged = [self._with_defaults("enqueue", [payload], options) for payload in payloads]
         with middleware.run_enqueue_middleware(self.around_enqueue if in_middleware else (), jobs):
             yield to_jsonb(
@@ -279,14 +293,16 @@ class Definition[P](BaseDefinition[P]):
     ) -> Iterator[tuple[str, str | None]]:
         """Internal: builds the payload and headers for `jobq.continue_as_new`.
 
-        The headers are None if there is no middleware that could have changed them.
+        The headers are None if nothing could have changed them.
         """
-        text = self.codec.serialize(payload)
-        if not (in_middleware and self.around_enqueue):
+        text = self.codec.serialize(payload, is_next_round=True)
+        new_headers = self.codec.headers_for(payload, text, run.headers)
+        chain = self.around_enqueue if in_middleware else ()
+        if not chain and new_headers is run.headers:
             yield text, None
             return
-        job = NewJob(run.name or self.name, run.queue, json.loads(text), dict(run.headers))
-        with middleware.run_enqueue_middleware(self.around_enqueue, [job]):
+        job = NewJob(run.name or self.name, run.queue, json.loads(text), dict(new_headers))
+        with middleware.run_enqueue_middleware(chain, [job]):
             headers = to_jsonb(job.headers or {}, "headers") if job.headers or run.headers else None
             yield to_jsonb(job.payload, "payload"), headers
 
@@ -498,7 +514,8 @@ class Definition[P](BaseDefinition[P]):
             payload: The job's input, stored as JSON.
             tx: The transaction to pass to a transactional handler.
             signals: Signal payloads by name, or a list of name and payload pairs if a name repeats.
-                Each satisfies one `job.suspend()` call, and any other wait times out.
+                Each satisfies one `job.suspend()` call, and any other wait times out. For a
+                signal without a payload, pass `True`.
             checkpoint: The initial value of `job.checkpoint`, as if an earlier run had saved it.
             on_checkpoint: Receives each checkpoint that the handler saves.
 
@@ -516,6 +533,7 @@ class Definition[P](BaseDefinition[P]):
     def call_in_memory(self, payload: P, writer: InMemoryWriter, checkpoint: object = None) -> Any:
         """Internal: calls the handler for `perform`, and returns its unchecked result."""
         writer.payload = self.codec.serialize(payload)
+        writer.headers = self.codec.headers_for(payload, writer.payload, writer.headers)
         while True:
             with writer.until_next_round():
                 value = self._call_round(writer, checkpoint)
@@ -536,7 +554,7 @@ class Definition[P](BaseDefinition[P]):
                 " reason to return. If it waits in each round, use run_all() with ahead"
             )
         run = JobRun(0, "0", self.name, self.queue, as_stored(json.loads(writer.payload)))
-        run.definition, run.round = self, writer.round
+        run.definition, run.round, run.headers = self, writer.round, writer.headers
         run.priority = self._defaults.get("priority", run.priority)
         run.enqueued_at = time.time_ns() // 1000
         run.writer = writer
@@ -549,14 +567,14 @@ class Definition[P](BaseDefinition[P]):
         raise_if_outcome(value)
         if not run.returned_awaitable:
             return value
-        return run.call_handler_async(_await_result, value)
+        return run.call_handler_async(_await_result, run, value)
 
     def handler_arguments(self, run: JobRun, db: object = None) -> tuple[Any, ...]:
         """Internal: builds the handler's arguments."""
         payload = run.payload
         if type(payload) is UnreadableJson:
             raise payload
-        payload = self.codec.restore(payload, run.payload_text)
+        payload = self.codec.restore(payload, run.payload_text, run.headers)
         return (payload,) if self.arity == 1 else (payload, Job(run), db)[: self.arity]
 
 
@@ -575,8 +593,9 @@ async def _await_storable[T](call: Awaitable[T]) -> T:
     return _storable(await call)
 
 
-async def _await_result[T](call: Awaitable[T]) -> T:
+async def _await_result[T](run: JobRun, call: Awaitable[T]) -> T:
     value = await call
+    await run.check_awaited(run.pending_calls)
     raise_if_outcome(value)
     return value
 
@@ -613,9 +632,9 @@ def job(
     member whose result is too large.
 
     In a transactional handler, returning commits the transaction and raising rolls it back. Never
-    call `commit()` or `rollback()` yourself. With psycopg and Django, `commit()` raises an error.
-    With SQLAlchemy and asyncpg, the job is marked dead, because a retry could repeat its writes. A
-    raw `COMMIT` statement is only detected with asyncpg.
+    commit or roll back yourself. With psycopg and Django, `commit()` raises an error. Otherwise,
+    and after a raw `COMMIT` or `ROLLBACK`, the job is marked dead, because a retry could repeat its
+    writes. Waiting for a signal or a child job's result also marks it dead.
 
     Args:
         queue: The queue that the handler serves. The first enqueue creates it, if your role may
@@ -630,7 +649,9 @@ def job(
             pool's `connection`. An async handler needs an async one. The role needs the `consume`
             privilege. The pool's size, not counting `max_overflow`, sets the default concurrency.
         parse: Validates and converts the stored JSON before the handler receives it, instead of
-            using the type annotation. An error fails only that job.
+            using the type annotation. An error fails only that job. It must be synchronous. Each
+            enqueue calls it too, and refuses the payload if it raises, or if it does not restore
+            the type of a value that is not plain JSON.
         returns: The type in which a parent job receives this job's result. Defaults to the
             handler's return annotation.
         backoff: A synchronous function `(attempt, error)` that chooses the retry delay. The count
@@ -645,7 +666,8 @@ def job(
             outermost. `perform` skips it.
         **options: Default options for every enqueue: see `DefaultOptions`. Here, `group_key`,
             `unique_key` and `cost` are functions of the payload. With `unique_key`, the definition
-            or each call must set `on_conflict` or `unique_for`.
+            or each call must set `on_conflict` or `unique_for`. `max_attempts` and `timeout` also
+            apply to jobs from SQL or another definition, unless those have their own.
 
     Returns:
         A decorator that returns a `Definition`.
@@ -716,7 +738,9 @@ def job_many(
             function while jobs are waiting. `"*"` defines a catch-all handler for the jobs in
             `queue` that have no other handler, including unnamed jobs.
         parse: Validates and converts the stored JSON before the handler receives it, instead of
-            using the type annotation. An error fails only that job.
+            using the type annotation. An error fails only that job. It must be synchronous. Each
+            enqueue calls it too, and refuses the payload if it raises, or if it does not restore
+            the type of a value that is not plain JSON.
         returns: The type in which a parent job receives this job's result. Defaults to the
             handler's return annotation.
         backoff: A synchronous function `(attempt, error)` that chooses the retry delay. The count
@@ -731,7 +755,8 @@ def job_many(
             outermost. `perform` skips it.
         **options: Default options for every enqueue: see `DefaultOptions`. Here, `group_key`,
             `unique_key` and `cost` are functions of the payload. With `unique_key`, the definition
-            or each call must set `on_conflict` or `unique_for`.
+            or each call must set `on_conflict` or `unique_for`. `max_attempts` and `timeout` also
+            apply to jobs from SQL or another definition, unless those have their own.
 
     Returns:
         A decorator that returns a `Definition`.

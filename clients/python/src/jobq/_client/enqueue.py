@@ -8,7 +8,7 @@ from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.queue_settings import QueueOptions, ensure_queue
 from .._db.sql_arguments import encode_job_options, non_null_arguments
-from .._db.value_check import to_jsonb
+from .._db.value_check import encode_signal, to_jsonb
 from .._db.values import Key, to_sql_param
 from .._literals import SignalStatus
 from .calls import IF_QUEUE_EXISTS
@@ -162,8 +162,9 @@ def signal(
         db: The connection or session to use. With an async connection, await the result.
         job_id: The job ID.
         name: The signal name.
-        payload: Any JSON value. Without one, the job receives `True`. A value such as a `Decimal`
-            or `datetime` arrives as text, and one that would lose data is refused.
+        payload: Any JSON value except `None`, which means a timeout to the job. Without one, the
+            job receives `True`. A value such as a `Decimal` or `datetime` arrives as text, and one
+            that would lose data is refused.
         unique_key: Deduplicates signals with this name. Set it if the sender may retry, as webhooks
             do.
 
@@ -175,6 +176,6 @@ def signal(
     job = None if job_id is None else to_sql_param("job_id", job_id, "bigint")
     name = to_sql_param("name", name, "text")
     key = None if unique_key is None else to_sql_param("unique_key", unique_key, "text")
-    values = [job, name, to_jsonb(True if payload is None else payload, "payload"), key]
+    values = [job, name, encode_signal(payload), key]
     sql = "SELECT jobq.signal(CAST({} AS text)::bigint, {}, CAST({} AS text)::jsonb, {})"
     return drivers.run_query(db, sql, values, lambda rows: str(rows[0][0]))

@@ -512,7 +512,8 @@ def retry_dead_jobs(
     Args:
         db: The connection or session to use. With an async connection, await the result.
         queue: The queue name.
-        job_ids: Retry only these jobs. An empty list matches none.
+        job_ids: Retry only these jobs. An empty list matches none. Without this option, jobs that
+            died over 30 days ago are skipped.
         error_kind: Retry only jobs with this `error_kind`, as found in `JobInfo`.
         max_jobs: The maximum number of jobs to retry, up to 1,000,000. Defaults to all.
         keep_steps: Whether workflows keep their completed steps. With `False`, every step runs

@@ -26,6 +26,7 @@ MAX_QUEUE_NAMES = 1000  # the server's limit for one claim
 CLAIM_SQL = (
     f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_CLAIM_BYTES}, $6, $8)"
 )
+CLAIM_WITH_LIMITS_SQL = CLAIM_SQL.removesuffix(")") + ", $9)"  # the handlers' limits, as JSON
 _WAIT_SQL = "CALL jobq._wait($1, $2, $3, $4, NULL)"
 _FIND_EXTENSION_SQL = "SELECT 1 FROM pg_extension WHERE extname = 'jobq'"
 
@@ -38,6 +39,8 @@ CRASH_USES_ATTEMPT = 1
 IS_CHILD = 2
 HAS_FINISHED_WAITS = 4
 IS_BATCH_MEMBER = 8
+HAS_HANDLER_TIMEOUT = 16
+HAS_QUEUE_TIMEOUT = 32
 _PAYLOAD_INDEX = 3  # index in a ClaimRow
 
 

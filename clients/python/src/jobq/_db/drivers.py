@@ -78,7 +78,7 @@ def in_transaction(db: Any) -> bool:
 def connect_session(db: Any) -> Any:
     """Makes a SQLAlchemy session check out its connection now, instead of at its first query.
 
-    Returns an awaitable if the session is async. Does nothing for other kinds of `db`.
+    Returns that connection, or an awaitable if the session is async. For any other `db`, None.
     """
     return db.connection() if hasattr(db, "get_bind") else None
 

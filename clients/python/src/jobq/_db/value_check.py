@@ -50,6 +50,15 @@ def to_jsonb(value: object, name: str, mode: Mode = Mode.LOSSLESS) -> str:
     return text
 
 
+def encode_signal(payload: object) -> str:
+    if (text := to_jsonb(payload, "payload")) == "null":
+        raise ValueError(
+            "a signal's payload cannot be None, because a wait returns None when it times out. Omit"
+            " the payload, or send another value"
+        )
+    return text
+
+
 def check_strings(value: object, path: str) -> None:
     """Raises ValueError if the value contains a string that jsonb cannot store."""
     if isinstance(value, str):

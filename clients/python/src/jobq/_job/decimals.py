@@ -42,14 +42,14 @@ def _has_fraction(value: Any) -> bool:
     return isinstance(value, (float, Decimal))
 
 
-def _all_schemas(node: Any) -> Iterator[Schema]:
+def all_schemas(node: Any) -> Iterator[Schema]:
     if isinstance(node, dict):
         if isinstance(node.get("type"), str):
             yield node
         node = list(node.values())
     if isinstance(node, list | tuple):
         for item in node:
-            yield from _all_schemas(item)
+            yield from all_schemas(item)
 
 
 class DecimalFields:
@@ -57,7 +57,7 @@ class DecimalFields:
 
     def __init__(self, schema: Schema) -> None:
         self._root = schema
-        schemas = list(_all_schemas(schema))
+        schemas = list(all_schemas(schema))
         self._by_ref = {each["ref"]: each for each in schemas if "ref" in each}
         self.exist = any(each["type"] == "decimal" for each in schemas)
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from .._db.json import as_stored
 from .._db.value_check import Mode, check_strings, member_path, to_jsonb
-from .decimals import DecimalFields
+from .decimals import DecimalFields, Schema, all_schemas
 from .validation_errors import validate_privately
 
 _DUMP_OPTIONS: dict[str, Any] = {"by_alias": True, "round_trip": True, "warnings": False}
@@ -26,13 +26,21 @@ class DeclaredType:
         self._adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(hint)
 
     @functools.cached_property
-    def _decimals(self) -> DecimalFields:
+    def _schema(self) -> Schema:
         self._adapter.validator.title  # noqa: B018 (resolves any forward references)
-        return DecimalFields(dict(self._adapter.core_schema))
+        return dict(self._adapter.core_schema)
+
+    @functools.cached_property
+    def _decimals(self) -> DecimalFields:
+        return DecimalFields(self._schema)
 
     @property
     def has_decimals(self) -> bool:
         return self._decimals.exist
+
+    @functools.cached_property
+    def has_models(self) -> bool:
+        return any(schema["type"] == "model" for schema in all_schemas(self._schema))
 
     def restore(self, value: Any) -> Any:
         """Converts parsed JSON to this type. Raises ValueError if it doesn't match."""
@@ -67,7 +75,7 @@ class DeclaredType:
         return encoded
 
 
-def _fields(value: Any) -> dict[str, Any] | None:
+def fields_of(value: Any) -> dict[str, Any] | None:
     """Returns the data in a dataclass or model, whose own `==` may ignore some of it."""
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
@@ -98,8 +106,8 @@ def _find_change(sent: Any, received: Any, path: str, mode: Mode) -> str | None:
         ]
     elif is_same_type and isinstance(sent, list | tuple) and len(sent) == len(received):
         pairs = [(f"{path}[{n}]", item, received[n]) for n, item in enumerate(sent)]
-    elif is_same_type and (fields := _fields(sent)) is not None:
-        return _find_change(fields, _fields(received), path, mode)
+    elif is_same_type and (fields := fields_of(sent)) is not None:
+        return _find_change(fields, fields_of(received), path, mode)
     elif sent == received or (is_same_type and _is_same_time(sent, received)):
         return None
     else:

@@ -16,13 +16,13 @@ class _JobOptions(TypedDict, total=False):
     max_attempts: int
     """The maximum number of attempts, including the first.
 
-    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
-    unless changed.
+    Completing a workflow step resets the count. Defaults to the limit of the job's handler, or else
+    the queue's setting, which is 25 unless changed.
     """
     timeout: Interval
     """The time limit for each attempt, after which the attempt fails.
 
-    Defaults to the queue's timeout, if it has one.
+    Defaults to the timeout of the job's handler, or else the queue's, if either has one.
     """
     expires_in: Interval
     """The job's time to live (TTL): it expires if it is still waiting after this time.

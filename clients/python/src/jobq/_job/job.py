@@ -31,6 +31,7 @@ from .final_failures import (
     to_saved_failure,
 )
 from .lifecycle import run_sync
+from .pending_calls import PendingCall, made_in_step
 from .result_codec import ResultCodec, codec_for
 from .run import BaseDefinition, JobRun, check_definition
 from .step_names import UsedNames
@@ -61,7 +62,7 @@ class ChildHandle:
             ChildFailed: If the child did not complete.
             ResultDropped: If it completed without its result.
         """
-        return self._job._wait("start", self._call.result)
+        return self._job._wait("result", self._call.result)
 
 
 class Job:
@@ -171,7 +172,8 @@ class Job:
         - `"timeout"`: the attempt exceeded its time limit, and has already failed.
         - `"lost"`: the lease was lost or could not be renewed, so another worker may have the job.
           If the lease turns out to be valid, returning completes the job, and raising releases it.
-        - `"stop"`: the shutdown grace period is over. The job runs again without using an attempt.
+        - `"stop"`: the shutdown grace period is over, or a stopping worker has reached a step with
+          `max_attempts`. The job runs again without using an attempt.
         """
         return self._run.abort_reason
 
@@ -244,7 +246,9 @@ class Job:
         It has been through JSON, so a tuple comes back as a list, and keys are sorted as in a
         step's result.
         """
-        return self._run.saved_steps.get(CHECKPOINT_STEP)
+        value = self._run.saved_steps.get(CHECKPOINT_STEP)
+        self._used_names.on_checkpoint_read(value)
+        return value
 
     def save_checkpoint(self, value: object) -> Any:
         """Overwrites the job's checkpoint, so that its next run can continue from there.
@@ -273,14 +277,19 @@ class Job:
 
         async def save() -> None:
             await self._run.store_checkpoint(text)
-            self._used_names.on_checkpoint_saved()
+            self._used_names.on_checkpoint_saved(text)
 
-        return self._finish(self._run.save_checkpoint, save)
+        return self._finish("save_checkpoint", self._run.save_checkpoint, save)
 
-    def _finish(self, function: Callable[..., Awaitable[Any]], *args: Any) -> Any:
+    def _finish(self, method: str, function: Callable[..., Awaitable[Any]], *args: Any) -> Any:
         """Returns the call for an async handler to await, or runs it for a sync handler."""
-        call = self._run.guard(function, *args)
-        return call if self._run.is_async else run_sync(call)
+        run = self._run
+        if not run.is_async:
+            return run_sync(run.guard(None, function, *args))
+        pending = PendingCall(method, run.scopes.current)
+        pending.coroutine = run.guard(pending, function, *args)
+        run.pending_calls.append(pending)
+        return pending.coroutine
 
     # For a sync `function`, step() is typed as returning Any, because whether the result must be
     # awaited depends on whether the handler is async.
@@ -323,8 +332,9 @@ class Job:
         retries the same step at once. To give up without a retry, raise `Discard` in the step. A
         step that `asyncio.wait_for` or a `TaskGroup` cancels has failed too.
 
-        Await this call in an `async def`. To nest a step in a new thread, start the thread with
-        `contextvars.copy_context().run`.
+        Await this call in an `async def`, or pass it to a task. As with every call that needs an
+        `await`, leaving it out marks the job dead at the next step or when the handler returns. To
+        nest a step in a new thread, start the thread with `contextvars.copy_context().run`.
 
         Args:
             name: A name of up to 230 bytes that is unique within the job. In a loop, include the
@@ -333,8 +343,9 @@ class Job:
             returns: The type of the result, such as `Decimal` or `list[Order]`. Defaults to the
                 function's return annotation, which a lambda lacks.
             max_attempts: How often the step may start, counting starts that a crash or shutdown has
-                interrupted, but not those that snoozed. The job's own limit still applies. Using it
-                in a transactional handler, or around a wait or child job, marks the job dead.
+                interrupted, but not those that snoozed. The job's own limit still applies. A worker
+                that is shutting down hands the job over instead of starting the step. Using it in
+                a transactional handler, or around a wait or child job, marks the job dead.
 
         Returns:
             The result after a round trip through JSON, even on the first run, with its declared
@@ -357,6 +368,7 @@ class Job:
         names, codec = self._used_names, codec_for(function, returns)
         full_name = names.qualify_name(name)
         return self._finish(
+            "step",
             self._run.step,
             full_name,
             lambda: self._run_step(names, full_name, name, function, codec, max_attempts),
@@ -402,6 +414,8 @@ class Job:
                     await step_attempts.give_back_start(run, name, max_attempts)
                 self._raise_if_final(name, local_name, error, is_last_start)
                 raise
+            if run.pending_calls:
+                await run.check_awaited(made_in_step(run.pending_calls, run.scopes.current))
             run.check_result()
             return await run.store_step(name, value, codec)
         except BaseException:
@@ -478,14 +492,15 @@ class Job:
 
         If no signal has arrived, this waits for any parallel steps and raises `Suspended`. When the
         signal arrives, the handler runs again from the top, so put earlier side effects in steps.
-        This includes a transactional handler's writes, because suspending commits its transaction.
+        A transactional handler cannot wait: that marks the job dead.
 
         Each call consumes one signal. A job can wait for only one thing at a time, so combining
         waits with `asyncio.gather` marks it dead. By default, later jobs in the same FIFO group
         wait too. Await this call in an `async def`.
 
         In a loop that saves checkpoints, put the cursor in `name` and the signal in `any_of`.
-        Repeating a name after a checkpoint marks the job dead.
+        Repeating a name after a checkpoint marks the job dead. If such a loop comes before the
+        wait, put the loop inside a step.
 
         Args:
             name: The signal name. With `any_of`, it only labels the wait.
@@ -521,7 +536,8 @@ class Job:
 
         Args:
             payload: The next round's input. As in `enqueue`, it must match the job's payload type,
-                and passes through the job's enqueue middleware.
+                and passes through the job's enqueue middleware. It is refused if the job's `parse`
+                function would change it again in every round.
             delay: How long to wait before the next round. Defaults to no delay.
         """
         self._run.is_continuing = True
@@ -589,7 +605,7 @@ class Job:
                 raise
             return ChildHandle(self, call)
 
-        return self._finish(self._run.step, call.name, start)
+        return self._finish("start", self._run.step, call.name, start)
 
     def run_many[P](
         self,
@@ -604,7 +620,7 @@ class Job:
 
         The children are enqueued only once, as a named step, and are cancelled if the parent is.
         While they run, the parent is suspended as in `suspend`. The handler then runs again from
-        the top. Await this call in an `async def`.
+        the top, so it cannot be a transactional one. Await this call in an `async def`.
 
         Args:
             step: A step name, unique within this job.
@@ -639,6 +655,6 @@ class Job:
         if self._run.definition.bulk is not None:
             raise RuntimeError(
                 "a bulk handler cannot wait for signals or child jobs, or continue as new: call"
-                f" job.{method}() from a regular handler"
+                f" {method}() from a regular handler"
             )
-        return self._finish(wait, *args)
+        return self._finish(method, wait, *args)

@@ -16,7 +16,7 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from typing import Any, Literal, NoReturn
 
 from .._literals import AbortReason, RunOutcome
@@ -31,6 +31,7 @@ from ..errors import (
 )
 from .failures import FailedCall, Failures
 from .final_failures import is_handled
+from .pending_calls import PendingCall, find_forgotten, overtaken_by
 from .step_scopes import Scope, StepScopes, current_scope
 from .unwinding import MAX_REFUSALS, WorkflowError, raise_unchained, slow_down
 
@@ -70,6 +71,7 @@ class Lifecycle(abc.ABC):
         "is_continuing",
         "may_suspend",
         "outcome",
+        "pending_calls",
         "scopes",
         "state",
         "stuck_after",
@@ -85,6 +87,7 @@ class Lifecycle(abc.ABC):
         self.failures = Failures()
         self.may_suspend = False  # the server may have suspended the job, but has not responded
         self.is_continuing = False  # the handler has called continue_as_new()
+        self.pending_calls: list[PendingCall] = []  # those that have not started, oldest first
         self.stuck_after = math.inf  # seconds until we log the steps that the run is waiting for
         self._refusals = 0  # see guard()
         self._is_looping = False
@@ -102,6 +105,13 @@ class Lifecycle(abc.ABC):
 
     @abc.abstractmethod
     def log(self, level: int, message: str, *args: object) -> None: ...
+
+    @abc.abstractmethod
+    def abort_from_handler(self, reason: AbortReason) -> None:
+        """Like `abort`, but also interrupts an async handler, which the worker otherwise does."""
+
+    @abc.abstractmethod
+    async def save_failures(self) -> None: ...
 
     @property
     def is_over(self) -> bool:
@@ -158,6 +168,7 @@ class Lifecycle(abc.ABC):
     def _restart(self) -> None:
         """The handler's transaction is being retried."""
         self.failures.restart()
+        self.pending_calls.clear()
         self.scopes.handler_interrupted = False
         self._move("failing", "active")
 
@@ -175,6 +186,17 @@ class Lifecycle(abc.ABC):
             "the handler called continue_as_new(), but then returned. Did you forget an await, or"
             " catch its error?"
         )
+
+    async def check_awaited(self, calls: list[PendingCall]) -> None:
+        """It is a fatal mistake not to await these calls, because their work is skipped."""
+        if calls and (forgotten := await find_forgotten(calls)):
+            self.raise_if_stopped()
+            for call in forgotten:
+                call.coroutine.close()
+            self.fail_fatally(
+                f"{forgotten[0].method}() was called without await, so it did not run: in an async"
+                " handler, await every step, wait, child job and checkpoint"
+            )
 
     def check_result(self) -> None:
         """Raises if the current step or handler may have returned an incomplete result."""
@@ -302,7 +324,7 @@ class Lifecycle(abc.ABC):
             self._pending_interrupt = None
 
     def raise_aborted(self) -> NoReturn:
-        """Unwinds the caller of a checkpoint or child call that has found the job cancelled."""
+        """Unwinds the caller of a call that has aborted the run."""
         self.scopes.interrupt_caller()
         raise asyncio.CancelledError(self.abort_reason)
 
@@ -359,13 +381,20 @@ class Lifecycle(abc.ABC):
             if self.state in ("active", "failing"):
                 self.failures.calls += (call,)
 
-    async def guard[T](self, call: Callable[..., Awaitable[T]], *args: Any) -> T:
+    async def guard[T](
+        self, pending: PendingCall | None, call: Callable[..., Awaitable[T]], *args: Any
+    ) -> T:
         """Runs a step, wait or checkpoint for a handler, which may swallow errors endlessly."""
         if self._is_looping:
             await slow_down(self.is_async)
         try:
+            if pending is not None and pending in (calls := self.pending_calls):
+                del calls[position := calls.index(pending)]
+                if position:
+                    await self.check_awaited(overtaken_by(pending, calls[:position]))
             return await call(*args)
         except BaseException as error:
+            self.pending_calls.clear()  # the error may be why the handler abandons them
             if self._pending_interrupt is not None and isinstance(error, asyncio.CancelledError):
                 self._withdraw_interrupt()
             is_refusal = self._is_refusal(error)
@@ -571,7 +600,9 @@ class Lifecycle(abc.ABC):
 
         must_hold = not self.is_async and threading.get_ident() != self._handler_thread
         while True:
-            await self._wait_for_steps("active", is_alone, self.is_async)
+            if not is_alone():
+                with self._blocked():
+                    await self._wait_for_steps("active", is_alone, self.is_async)
             if must_hold or self._step_failed:
                 must_hold = self._step_failed = False
                 await self._until(is_refused, self.is_async, WAIT_HOLD_TIME)
@@ -580,6 +611,42 @@ class Lifecycle(abc.ABC):
                 if is_alone() and not self._step_failed:
                     self.may_suspend = True
                     return
+
+    @contextlib.contextmanager
+    def _blocked(self) -> Iterator[None]:
+        """Marks the calling step as doing nothing but wait for other steps."""
+        caller = self.scopes.current
+        with _lock:
+            self.scopes.blocked += (caller,)
+        self._notify()
+        try:
+            yield
+        finally:
+            with _lock:
+                self.scopes.blocked = tuple(s for s in self.scopes.blocked if s is not caller)
+
+    async def stop_before_step(self, runs: Sequence[Lifecycle]) -> NoReturn:
+        """Aborts the runs that share this handler, instead of starting the current step.
+
+        It first waits until their other steps have finished or are blocked too, since an abort
+        would cut them short.
+        """
+
+        def is_quiet(run: Lifecycle) -> bool:
+            return run._is_stopped or run.scopes.are_all_blocked()
+
+        with self._blocked():
+            while True:
+                for run in runs:
+                    await run._until(functools.partial(is_quiet, run), self.is_async)
+                    if not run._is_stopped:
+                        await run.save_failures()  # or the next run would repeat those steps
+                with _lock:
+                    self.raise_if_stopped()
+                    if all(map(is_quiet, runs)):
+                        for run in runs:
+                            run.abort_from_handler("stop")
+                        self.raise_aborted()
 
     def _is_idle(self) -> bool:
         return not (self.scopes.running or self._is_waiting)

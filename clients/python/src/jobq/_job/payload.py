@@ -5,14 +5,15 @@ pydantic converts annotated types. It is never imported if all payloads are plai
 
 import functools
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from .._db.value_check import Mode, WrongType, to_jsonb
+from . import unset_fields
 from .annotations import get_parameters, is_json_type, namespace_of, resolve
+from .custom_parse import Parse, call_parse, check_parsed, check_stable
 from .decimals import parse_exactly, restore_digits
 from .declared_type import DeclaredType
-from .validation_errors import validate_privately
 
 
 class PayloadCodec:
@@ -21,7 +22,7 @@ class PayloadCodec:
     def __init__(
         self,
         function: Callable[..., Any],
-        parse: Callable[[Any], Any] | None,
+        parse: Parse | None,
         takes_list: bool = False,
     ) -> None:
         self._takes_list = takes_list  # true for a bulk handler
@@ -44,26 +45,42 @@ class PayloadCodec:
             return None
         return DeclaredType(hint)
 
-    def restore(self, payload: Any, text: str | None = None) -> Any:
+    def restore(self, payload: Any, text: str | None, headers: Mapping[str, Any]) -> Any:
         """Converts parsed JSON to the handler's payload type.
 
         Pass the JSON text too, unless floats hold all of its numbers exactly.
         """
-        if (declared := self._declared) is None:
-            return payload if self._parse is None else validate_privately(self._parse, payload)
-        if text is not None and declared.has_decimals:
-            payload = restore_digits(payload, parse_exactly(text))
-        return declared.restore(payload)
+        if (declared := self._declared) is not None:
+            if text is not None and declared.has_decimals:
+                payload = restore_digits(payload, parse_exactly(text))
+            restored = declared.restore(payload)
+        elif self._parse is not None:
+            restored = call_parse(self._parse, payload)
+        else:
+            return payload
+        if unset := headers.get(unset_fields.UNSET_KEY):
+            unset_fields.apply_header(restored, payload, unset)
+        return restored
 
-    def serialize(self, payload: Any, name: str = "payload") -> str:
-        """Returns the payload as JSON. Raises TypeError or ValueError if it doesn't round-trip.
+    def headers_for(self, payload: Any, text: str, headers: Any) -> Any:
+        """Returns the headers to store with a payload, given its JSON and the caller's headers."""
+        if isinstance(headers, Mapping) and unset_fields.UNSET_KEY in headers:  # another payload's
+            headers = {key: item for key, item in headers.items() if key != unset_fields.UNSET_KEY}
+        may_have_models = self._declared.has_models if self._declared else self._parse is not None
+        if may_have_models and (unset := unset_fields.to_header(payload, text)):
+            return {**(headers or {}), unset_fields.UNSET_KEY: unset}
+        return headers
 
-        A custom `parse` function is trusted to restore any lossless form.
-        """
+    def serialize(self, payload: Any, name: str = "payload", is_next_round: bool = False) -> str:
+        """Returns the payload as JSON. Raises TypeError or ValueError if it doesn't round-trip."""
         if self._declared is not None:
             return self._declared.serialize(payload, name, Mode.PAYLOAD)
         if self._parse is not None:
-            return to_jsonb(payload, name)
+            text = to_jsonb(payload, name)
+            parsed = check_parsed(self._parse, payload, text, name)
+            if is_next_round:
+                check_stable(self._parse, parsed)
+            return text
         try:
             return to_jsonb(payload, name, Mode.PAYLOAD)
         except WrongType as error:

@@ -1,11 +1,14 @@
 """Encodes the results of steps and child jobs, and restores their declared types."""
 
 import contextlib
+import json
 from collections.abc import Callable
 from typing import Any
 
+from .. import _text
 from .._db.json import as_stored
 from .._db.value_check import Mode, WrongType, to_jsonb
+from . import unset_fields
 from .annotations import is_json_type, namespace_of, resolve, result_type, return_annotation
 from .declared_type import DeclaredType
 
@@ -13,6 +16,8 @@ MAX_CACHED_CODECS = 1000
 RETURN_NOTHING = "If you don't need the result, return None"
 # Marks a child job whose parent has passed `returns`, and will therefore restore a text form.
 RETURNS_HEADER = "jobq_returns"
+# Its value if the parent restores Pydantic models. Other parents must not get their unset marks.
+RETURNS_MODELS = "models"
 
 _DECLARE_TYPE = (
     "Return plain JSON values, or declare the exact type with a return annotation or returns=, as"
@@ -30,11 +35,22 @@ class ResultCodec:
         self._declared = declared
         self._fix = fix
 
-    def serialize(self, value: object, is_restored: bool = False) -> str:
+    @property
+    def has_models(self) -> bool:
+        return self._declared is not None and self._declared.has_models
+
+    def serialize(self, value: object, reader: object = None) -> str:
         """Returns a result as JSON, or raises TypeError or ValueError.
 
-        `is_restored` means that the reader has declared a type, even if we know of none.
+        `reader` is a value of RETURNS_HEADER. It has declared a type, even if we know of none.
         """
+        text = self._serialize(value, is_restored=reader is not None)
+        if reader != RETURNS_MODELS:
+            return text
+        unset_fields.add_marks(value, stored := json.loads(text))
+        return _text.to_json(stored)
+
+    def _serialize(self, value: object, is_restored: bool) -> str:
         if self._declared is not None:
             from pydantic import ValidationError
 
@@ -56,7 +72,13 @@ class ResultCodec:
 
     def restore(self, stored: Any) -> Any:
         """Returns a new value for parsed JSON. Raises ValueError if that has another type."""
-        return as_stored(stored) if self._declared is None else self._declared.restore(stored)
+        if self._declared is None:
+            return as_stored(stored)
+        if not self._declared.has_models:
+            return self._declared.restore(stored)
+        result = self._declared.restore(unset_fields.without_marks(stored))
+        unset_fields.apply_marks(result, stored)
+        return result
 
 
 PLAIN = ResultCodec()

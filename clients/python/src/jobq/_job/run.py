@@ -22,14 +22,16 @@ from .._db.connection import Rows
 from .._db.dequeue import (
     CRASH_USES_ATTEMPT,
     HAS_FINISHED_WAITS,
+    HAS_HANDLER_TIMEOUT,
+    HAS_QUEUE_TIMEOUT,
     IS_BATCH_MEMBER,
     IS_CHILD,
     RawPayload,
 )
 from .._db.json import as_stored
 from .._db.queue_settings import QueueOptions
-from .._db.value_check import to_jsonb
-from .._literals import RunOutcome
+from .._db.value_check import encode_signal
+from .._literals import AbortReason, RunOutcome
 from .._log import log
 from .._text import UnreadableJson
 from ..errors import ChildFailed, Discard, RetryIn, ServerError, StepFailed, Suspended, sqlstate
@@ -37,7 +39,8 @@ from .actions import CHECKPOINT_STEP, Action
 from .final_failures import FinalFailure, FinalFailures
 from .lifecycle import Lifecycle
 from .outcomes import LEASE_NOT_RENEWED, Fail, NoHandler, Outcome
-from .result_codec import PLAIN, RETURN_NOTHING, ResultCodec, TypeMismatch
+from .result_codec import PLAIN, RETURN_NOTHING, RETURNS_MODELS, ResultCodec, TypeMismatch
+from .unset_fields import without_marks
 from .update_buffer import UpdateBuffer
 
 # The pending result of a database operation. For sync handlers, this is always a Future.
@@ -140,6 +143,9 @@ class JobWriter(Protocol):
     def on_update_buffered(self, run: JobRun) -> None:
         """Called when the job buffers a log line, cost or progress value."""
 
+    def is_stopping(self) -> bool:
+        """Whether the worker is shutting down."""
+
     def on_lease_lost(self, run: JobRun) -> None: ...
 
 
@@ -151,10 +157,11 @@ class InMemoryWriter:
     ) -> None:
         self._on_checkpoint = on_checkpoint
         self.signals = list(signals.items() if isinstance(signals, Mapping) else signals)
-        self._unread_signals = self.signals.copy()
+        self._unread_signals = [(name, encode_signal(value)) for name, value in self.signals]
         self.db = db
         self.round = 1
         self.payload = "null"  # the current round's, as JSON
+        self.headers: Mapping[str, Any] = _NO_HEADERS
 
     @contextlib.contextmanager
     def until_next_round(self) -> Iterator[None]:
@@ -171,10 +178,7 @@ class InMemoryWriter:
         for position, (name, payload) in enumerate(self._unread_signals):
             if name in names:
                 del self._unread_signals[position]
-                return {
-                    "name": name,
-                    "payload": as_stored(json.loads(to_jsonb(payload, "payload"))),
-                }
+                return {"name": name, "payload": as_stored(json.loads(payload))}
         return None
 
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
@@ -185,6 +189,9 @@ class InMemoryWriter:
         return future
 
     def on_update_buffered(self, run: JobRun) -> None: ...
+
+    def is_stopping(self) -> bool:
+        return False
 
     def on_lease_lost(self, run: JobRun) -> None: ...
 
@@ -231,7 +238,7 @@ class JobRun(Lifecycle):
         "priority",
         "queue",
         "queue_pattern",
-        "released_without_tx",
+        "released_early",
         "report",
         "rests_slot",
         "retry_plans",
@@ -329,7 +336,7 @@ class JobRun(Lifecycle):
         self.missed_by_heartbeat = False  # a heartbeat found the lease gone while finishing_in_tx
         self.awaiting_tx = False  # the handler can't start until it gets its transaction
         self.tx_error: BaseException | None = None  # raised while beginning the transaction
-        self.released_without_tx = False
+        self.released_early = False
         # Messages to write once the outcome is queued, or None if there is nothing to wait for.
         self.held_log: tuple[Callable[[], None], ...] | None = None
         self.rests_slot = False  # the next job would probably not get its transaction either
@@ -465,20 +472,24 @@ class JobRun(Lifecycle):
         """Aborts the run if the response to a save reports a cancellation. Returns True if so."""
         if not rows or rows[0][1] != "cancel":
             return False
+        self.abort_from_handler("cancelled")
+        return True
+
+    def abort_from_handler(self, reason: AbortReason) -> None:
         was_interrupted = self.abort_reason is not None
-        self.abort("cancelled")
+        self.abort(reason)
         if self.is_async and not was_interrupted:
             if self.task is not None:
-                self.interrupt_soon(functools.partial(self.task.cancel, "cancelled"), self.task)
+                self.interrupt_soon(functools.partial(self.task.cancel, reason), self.task)
             elif self.chunk is not None:
                 self.interrupt_soon(self.chunk.stop_if_aborted, None)
-        return True
 
     async def store_step(self, name: str, value: object, codec: ResultCodec = PLAIN) -> Any:
         """Saves a step's result, and returns it as a replay will see it."""
         try:
             try:
-                text = codec.serialize(value)
+                has_models = codec is not PLAIN and codec.has_models
+                text = codec.serialize(value, RETURNS_MODELS if has_models else None)
             except TypeMismatch:
                 # Annotations are often slightly wrong, and a plain value needs none.
                 if not PLAIN.accepts(value):
@@ -513,7 +524,7 @@ class JobRun(Lifecycle):
             # type, or by a library version that wrote the type differently.
             message = "reads the result of %s as plain JSON, because it does not match its type: %s"
             self.log(logging.WARNING, message, source, error)
-            return as_stored(stored)
+            return as_stored(without_marks(stored))
 
     def _fail_to_store(self, name: str, cause: Exception) -> NoReturn:
         text = f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
@@ -625,10 +636,12 @@ class JobRun(Lifecycle):
         # The duration is rounded, because part of the timeout elapses during the claim.
         ms = self.timeout_ms
         duration = f"{ms} ms" if ms < 950 else f"{round(ms / 100) / 10:g} s"
-        return (
-            f"timed out after {duration}."
-            " If the job needs longer, increase the timeout on the job or its queue"
-        )
+        owner = "the job's"
+        if self.flags & HAS_HANDLER_TIMEOUT:
+            owner = "its handler's"
+        elif self.flags & HAS_QUEUE_TIMEOUT:
+            owner = "its queue's"
+        return f"timed out after {duration}. If the job needs longer, increase {owner} timeout"
 
     def next_deadline(self) -> float:
         """Returns when to abort the handler: at its timeout or lease expiry, whichever is first."""

@@ -34,8 +34,13 @@ async def count_start(run: JobRun, name: str, max_attempts: int) -> str | None:
             f'step "{name}" cannot have max_attempts in a transactional handler, because a failure'
             " would roll back its count: remove the option, or use a regular handler"
         )
-    assert run.scopes.current is not None
-    run.scopes.current.has_own_attempts = True
+    scope = run.scopes.current
+    assert scope is not None
+    # The end of the grace period could cut the step short. But inside another such step, stopping
+    # would certainly waste that one's start.
+    if run.writer.is_stopping() and not any(s.has_own_attempts for s in enclosing_scopes(scope)):
+        await run.stop_before_step([run] if run.chunk is None else run.chunk.runs)
+    scope.has_own_attempts = True
     starts = run.step_starts.get(name, 0) + 1
     status: str | None = "ok" if starts < max_attempts else "last"
     if not isinstance(run.writer, InMemoryWriter):

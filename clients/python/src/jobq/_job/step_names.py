@@ -6,9 +6,12 @@ step is therefore prefixed with that step's name, as in "round 1/vote".
 
 import json
 import threading
+from typing import Any
 
 from .._checks import check_type
+from .._db.json import as_stored
 from .lifecycle import Lifecycle
+from .step_scopes import Scope, enclosing_scopes
 
 # The server allows 256 bytes, of which the prefixes of a failed child call take 26.
 MAX_NAME_BYTES = 230
@@ -24,6 +27,9 @@ class UsedNames:
         self._wait_numbers: dict[str, int] = {}  # the latest number for each wait name
         self._returned_waits: set[str] = set()  # unnumbered names, since the last checkpoint
         self._waits_before_checkpoint: set[str] = set()
+        self._checkpoint_readers: tuple[Scope | None, ...] = ()  # None is the handler itself
+        self._read_checkpoint: object = None  # the first one that this run has read
+        self._has_advanced = False  # it has saved a different one since
 
     def qualify_name(self, name: str) -> str:
         check_type("the step name", name, str, "a str")
@@ -67,7 +73,16 @@ class UsedNames:
             self._finished_waits.add(numbered_name)
             self._returned_waits.add(name)
 
-    def on_checkpoint_saved(self) -> None:
+    def on_checkpoint_read(self, value: Any) -> None:
+        with _lock:
+            if not self._checkpoint_readers:
+                self._read_checkpoint = as_stored(value)  # a copy, since the handler may change it
+            if (reader := self._run.scopes.current) not in self._checkpoint_readers:
+                self._checkpoint_readers += (reader,)
+
+    def on_checkpoint_saved(self, text: str) -> None:
+        if self._checkpoint_readers and not self._has_advanced:
+            self._has_advanced |= json.loads(text) != self._read_checkpoint
         with _lock:
             self._waits_before_checkpoint |= self._returned_waits
             self._returned_waits.clear()
@@ -84,4 +99,20 @@ class UsedNames:
                 f'wait name "{name}" is used again after a checkpoint, so a later run would get its'
                 " first signal again: put the cursor in the name, as in"
                 f' job.suspend(f"{label} {{cursor}}", any_of={json.dumps(signals)})'
+            )
+
+    def check_replayed_wait(self, name: str) -> None:
+        """It is a fatal mistake to replay a wait after advancing from a checkpoint.
+
+        A loop that has moved on means a new wait, but would get the old one's signal again. A
+        step that doesn't enclose the wait may have such a loop, because replays skip that step.
+        """
+        if not self._has_advanced:
+            return
+        callers = [None, *enclosing_scopes(self._run.scopes.current)]
+        if any(reader in callers for reader in self._checkpoint_readers):
+            self._run.fail_fatally(
+                f'wait "{name}" already finished in an earlier run, and the checkpoint has changed'
+                " since. If this is a new wait, put the cursor in its name. If it follows a loop"
+                " that saves checkpoints, put that loop inside a step"
             )

@@ -48,12 +48,13 @@ def enclosing_scopes(scope: Scope | None) -> Iterator[Scope]:
 
 
 class StepScopes:
-    __slots__ = ("handler_interrupted", "running")
+    __slots__ = ("blocked", "handler_interrupted", "running")
 
     def __init__(self) -> None:
         self.handler_interrupted = False  # see interrupt_caller()
         # Includes checkpoints that are being saved. Change it only under the lifecycle's lock.
         self.running: tuple[Scope, ...] = ()
+        self.blocked: tuple[Scope | None, ...] = ()  # the callers that are waiting for other steps
 
     @property
     def current(self) -> Scope | None:
@@ -70,6 +71,11 @@ class StepScopes:
         """Returns the running steps that do not enclose this scope."""
         enclosing = set(enclosing_scopes(scope))
         return [step for step in self.running if step not in enclosing]
+
+    def are_all_blocked(self) -> bool:
+        """Whether every running step is blocked, or encloses one that is."""
+        blocked = {step for scope in self.blocked for step in enclosing_scopes(scope)}
+        return blocked.issuperset(self.running)
 
     @contextlib.contextmanager
     def outside_handler(self) -> Iterator[None]:

@@ -22,7 +22,7 @@ from .decimals import parse_exactly
 from .dropped_result import WithoutResult, guard_result
 from .error_text import join_truncated
 from .final_failures import FAILURE_PREFIX, FinalFailure, set_failure
-from .result_codec import RETURNS_HEADER
+from .result_codec import RETURNS_HEADER, RETURNS_MODELS
 from .run import BaseDefinition, InMemoryWriter, JobRun
 from .step_attempts import check_outside_limited_step
 from .step_names import UsedNames
@@ -58,6 +58,16 @@ async def _wait[T](
     return await run.wait(find_and_save, save_and_send)
 
 
+def _check_not_transactional(run: JobRun) -> None:
+    is_performed = isinstance(run.writer, InMemoryWriter)
+    if run.call_in_tx is not None or (is_performed and run.definition.tx is not None):
+        run.fail_fatally(
+            "a transactional handler cannot wait, because its writes would commit now and again"
+            " when the job resumes. Use a regular handler, and make the writes in a transactional"
+            " child job"
+        )
+
+
 def _raise_if_suspended(run: JobRun, status: str | None) -> None:
     if status in ("suspended", "cancelled"):
         leave = run.end if run.call_in_tx is None else run.suspend_in_transaction
@@ -89,12 +99,16 @@ async def for_signal(
 
     # Both functions return a dict whose payload is the signal, or None after a timeout.
     async def find() -> Any:
+        _check_not_transactional(run)
         used_names.check_wait(full_name, names)
         if run.unreached_wait == 'wait "' + wait + '"':  # an f-string would use an enum's name
             run.unreached_wait = None
-        if run.has_finished_waits:
-            return as_stored((await _load_finished_waits(run))["waits"].get(wait))
-        return None
+            used_names.check_replayed_wait(full_name)
+        if not run.has_finished_waits:
+            return None
+        if (earlier := (await _load_finished_waits(run))["waits"].get(wait)) is not None:
+            used_names.check_replayed_wait(full_name)
+        return as_stored(earlier)
 
     async def send() -> Any:
         if isinstance(run.writer, InMemoryWriter):
@@ -130,8 +144,9 @@ async def continue_as_new(run: JobRun, payload: Any, delay: str | None) -> None:
 
     async def send() -> None:
         if isinstance(run.writer, InMemoryWriter):
-            with run.definition.serialize_round(run, payload, in_middleware=False) as (text, _):
-                run.writer.payload, run.writer.round = text, run.round + 1
+            with run.definition.serialize_round(run, payload, in_middleware=False) as texts:
+                run.writer.payload, run.writer.headers = texts[0], json.loads(texts[1] or "{}")
+                run.writer.round = run.round + 1
             _raise_if_suspended(run, "suspended")
         if run.unreached_wait is not None:
             warn_about_skipped_wait(run)
@@ -154,14 +169,15 @@ class ChildCall:
         options: dict[str, Any],
         returns: object,
     ) -> None:
-        if returns is not None:
-            options["headers"] = {**(options.get("headers") or {}), RETURNS_HEADER: True}
+        self._codec = child.result_codec(returns)
+        self._reader: object = None
+        if self._codec.has_models or returns is not None:
+            self._reader = RETURNS_MODELS if self._codec.has_models else True
+            options["headers"] = {**(options.get("headers") or {}), RETURNS_HEADER: self._reader}
         self.name = name
         self._run = run
         self._step = CHILDREN_PREFIX + name
         self._child = child
-        self._codec = child.result_codec(returns)
-        self._has_returns = returns is not None
         self._payloads = payloads
         self._options = options
         self._is_spawned = self._step in run.saved_steps
@@ -196,6 +212,7 @@ class ChildCall:
         saved = run.saved_steps.get(FAILURE_PREFIX + self._step)
 
         async def find() -> list[Child] | None:
+            _check_not_transactional(run)
             if used_names is not None:
                 used_names.use(self.name)
             return await self._find(saved or [])
@@ -298,7 +315,7 @@ class ChildCall:
         child, payloads = self._child, self._payloads
         with child.serialize_children(payloads, self._options, in_middleware=False):  # validates
             return [
-                _perform_child(n, child, item, server, self._has_returns)
+                _perform_child(n, child, item, server, self._reader)
                 for n, item in enumerate(payloads)
             ]
 
@@ -318,7 +335,7 @@ def _failed_children(children: list[Child]) -> list[dict[str, Any]]:
 
 
 def _perform_child(
-    job_id: int, child: BaseDefinition[Any], payload: Any, server: InMemoryWriter, has_returns: bool
+    job_id: int, child: BaseDefinition[Any], payload: Any, server: InMemoryWriter, reader: object
 ) -> Child:
     """Runs a child job once for `perform`, even if the parent is inside an event loop."""
 
@@ -330,7 +347,7 @@ def _perform_child(
         if inspect.isawaitable(value):
             with concurrent.futures.ThreadPoolExecutor(1) as thread:
                 value = thread.submit(asyncio.run, finish(value)).result()
-        text = "null" if value is None else child.result_codec().serialize(value, has_returns)
+        text = "null" if value is None else child.result_codec().serialize(value, reader)
         return Child(job_id, "completed", as_stored(json.loads(text)), None)
     except Exception as error:
         return Child(job_id, "dead", None, f"{type(error).__name__}: {error}")

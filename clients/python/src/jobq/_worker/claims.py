@@ -130,6 +130,7 @@ class Claimer(threading.Thread):
         self._full_queues: list[QueueSlots] = []  # as of the last _queues_with_capacity() call
         self._closing = False
         self._next_heartbeat_at = float("inf")
+        self._next_start_check_at = float("inf")  # see SlotManager.release_unstarted()
         self._idle = False  # the last claim timed out, and no job has arrived since
         self._sample_started_at = time.monotonic()
         self._finished_at_sample_start: dict[QueueSlots, int] = {}
@@ -229,12 +230,18 @@ class Claimer(threading.Thread):
             time.sleep(min(0.05, deadline - now))
         self._next_heartbeat_at = 0 if self._slots.claimed else self._next_heartbeat_at
 
+    @property
+    def _next_timer_at(self) -> float:
+        return min(self._next_heartbeat_at, self._next_start_check_at)
+
     def _run_once(self) -> None:
         now = time.monotonic()
         if not self._slots.claimed:
-            self._next_heartbeat_at = float("inf")
+            self._next_heartbeat_at = self._next_start_check_at = float("inf")
         elif now >= self._next_heartbeat_at:
             self._heartbeat(now)
+        if now >= self._next_start_check_at:
+            self._next_start_check_at = self._slots.release_unstarted(now)
         if self.lost_claims.is_due(now):
             self._undo_lost_claims()
         self._slots.capacity_available.clear()
@@ -256,7 +263,7 @@ class Claimer(threading.Thread):
         if not queues:
             limit = MAX_SLOT_WAIT if any(q.waiting for q in self._queues.values()) else 1
             limit = limit if self.lost_claims.is_empty() else min(limit, UNDO_INTERVAL)
-            self._slots.capacity_available.wait(max(0.0, min(self._next_heartbeat_at - now, limit)))
+            self._slots.capacity_available.wait(max(0.0, min(self._next_timer_at - now, limit)))
             return
         self.claiming = True
         try:
@@ -318,7 +325,7 @@ class Claimer(threading.Thread):
         # After an error, return at once, so that we notice a recovery right away.
         if self._poll or self.connection.last_error is not None:
             return 0
-        wait = min(0.05 if self._limits.until_empty else CLAIM_WAIT, self._next_heartbeat_at - now)
+        wait = min(0.05 if self._limits.until_empty else CLAIM_WAIT, self._next_timer_at - now)
         if not self.lost_claims.is_empty():
             wait = min(wait, UNDO_INTERVAL)
         if self.connection.behind_pooler:  # it may have no server connection for the interrupt
@@ -364,7 +371,7 @@ class Claimer(threading.Thread):
             pause_failing_queues(queues, error, self._claim_during_search)
             return 0
         if self._poll and not count:
-            delay = min(1, self._next_heartbeat_at - time.monotonic())
+            delay = min(1, self._next_timer_at - time.monotonic())
             self._slots.capacity_available.wait(max(0.0, delay))
         return count
 
@@ -387,7 +394,7 @@ class Claimer(threading.Thread):
             q.claim_is_stale = bool(q.pending_cool_downs)
         capacities = [min(max(1, q.capacity()), MAX_CLAIM_JOBS) for q in queues]
         wait = Wait(self._results, self._full_queues)
-        params = (
+        params: tuple[str | None, ...] = (
             _text.array_literal(q.name for q in queues),
             str(min(sum(capacities), MAX_CLAIM_JOBS, self._jobs_left())),
             self._worker_name,
@@ -397,10 +404,13 @@ class Claimer(threading.Thread):
             self._groups,
             wait.id,
         )
+        sql = dequeue.CLAIM_SQL
+        if (limits := self._handlers.limits) is not None:
+            sql, params = dequeue.CLAIM_WITH_LIMITS_SQL, (*params, limits)
         self._idle = False
         try:
             with self._interruptibly(wait) if wait_timeout else contextlib.nullcontext():
-                [(response,)] = self.connection.query(dequeue.CLAIM_SQL, *params, wait=wait_timeout)
+                [(response,)] = self.connection.query(sql, *params, wait=wait_timeout)
         except ConnectionLost:
             if self.connection.may_have_committed:
                 self.lost_claims.add(wait.id)
@@ -432,7 +442,7 @@ class Claimer(threading.Thread):
         """Blocks in jobq._wait(), and claims as soon as a job becomes available."""
         wait = Wait(self._results, self._full_queues)
         retries = [q.retry_at for q in self._queues.values() if q.retry_at > now]
-        seconds = min(now + IDLE_WAIT, self._next_heartbeat_at, *retries) - now
+        seconds = min(now + IDLE_WAIT, self._next_timer_at, *retries) - now
         self._idle = False  # if the wait fails, let the next claim identify the failing queue
         try:
             with self._interruptibly(wait):
@@ -506,6 +516,8 @@ class Claimer(threading.Thread):
                 # Jobs in a group lease share one deadline, so a job that starts late would lose too
                 # much of its time limit.
                 run.group_start_deadline = claimed_at + min(deadline / 1000 / 10, 1.0)
+                if (halfway := claimed_at + deadline / 2000) < self._next_start_check_at:
+                    self._next_start_check_at = halfway
             if headers is not None or steps is not None:
                 run.set_headers_and_steps(headers, steps)
             definition = self._handlers.for_job(run)

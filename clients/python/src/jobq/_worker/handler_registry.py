@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
+from .. import _text
 from .._client.definition import Definition
 from .._job.run import JobRun, is_dead_letter
 from .queue_patterns import matches_queue
@@ -17,6 +18,13 @@ class HandlerRegistry:
             self._by_queue.setdefault(queue, {})[name] = definition
         patterns = [queue for queue in self._by_queue if queue.endswith("*")]
         self._patterns = sorted(patterns, key=len, reverse=True)
+        # The server repeats for_job()'s choice, so it must know the handlers without limits too.
+        limits = {
+            queue: {name: definition.handler_limits() for name, definition in handlers.items()}
+            for queue, handlers in self._by_queue.items()
+        }
+        has_limits = any(any(handlers.values()) for handlers in limits.values())
+        self.limits = _text.to_json(limits) if has_limits else None  # for each claim to send
 
     def for_job(self, run: JobRun) -> Definition[Any] | None:
         """Returns the definition that handles the job, or None.

@@ -38,7 +38,7 @@ _HANDLER_ACTIONS = (
 _JOB_PARAMS = "$1::bigint, $2::bigint"
 _CLAIM_SQL = (
     "SELECT jobq._dequeue_any($1::text[], 1, '1 hour', 'run_all',"
-    " NULL, NULL, NULL, NULL, NULL, NULL, NULL)"
+    " NULL, NULL, NULL, NULL, NULL, NULL, NULL, $2)"
 )
 _NEXT_DUE_SQL = "SELECT jobq._next_start($1::text[], $2::timestamptz, $3::timestamptz)::text"
 _OVERDUE_SQL = "SELECT jobq._next_start($1::text[], '-infinity', jobq.clock())::text"
@@ -109,6 +109,9 @@ class _InlineRunner:
 
     def on_update_buffered(self, run: JobRun) -> None: ...
 
+    def is_stopping(self) -> bool:
+        return False
+
     def on_lease_lost(self, run: JobRun) -> None: ...
 
     def _take_updates(self, run: JobRun) -> list[_Statement]:
@@ -175,7 +178,8 @@ class _InlineRunner:
         # Don't release jobs that have no handler until the end, or we would claim them again.
         unhandled = []
         ran = False
-        while text := self._query_value(_CLAIM_SQL, _text.array_literal(queues)):
+        names = _text.array_literal(queues)
+        while text := self._query_value(_CLAIM_SQL, names, self._handlers.limits):
             (row,), _ = dequeue.parse_claim(text, 0)
             (
                 job_id, token, name, payload, attempt, max_attempts, _, _,

@@ -25,7 +25,7 @@ def encode_result(run: JobRun, value: object) -> str | None:
         return None
     try:
         if run.is_child:
-            return run.definition.result_codec().serialize(value, RETURNS_HEADER in run.headers)
+            return run.definition.result_codec().serialize(value, run.headers.get(RETURNS_HEADER))
         return to_jsonb(value, "result")
     except Exception as error:
         return drop_result(run, f"{error}. {RETURN_NOTHING}")

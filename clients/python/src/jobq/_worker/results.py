@@ -64,6 +64,7 @@ class ResultWriter(threading.Thread):
         # Callbacks for when outcomes or cool-downs have been recorded, or have failed for good.
         self.on_recorded: Callable[[Sequence[JobRun]], None] = lambda runs: None
         self.on_cool_down: Callable[[Sequence[JobRun]], None] = lambda runs: None
+        self.is_stopping: Callable[[], bool] = lambda: False
         self.lost_leases = 0  # number of leases lost before their jobs finished
         # Operations for the next round. A None entry just wakes up the thread.
         self._pending: queue.SimpleQueue[Operation | None] = queue.SimpleQueue()
@@ -430,7 +431,7 @@ class ResultWriter(threading.Thread):
             elif status == "lost" and run.outcome == "timeout" and operation.action is Action.FAIL:
                 pass  # the server has recorded the timeout itself
             elif operation.action is Action.RELEASE and (
-                run.outcome == "lost" or run.released_without_tx
+                run.outcome == "lost" or run.released_early
             ):
                 pass  # we released the job only in case we still had its lease
             elif status in ("lost", "out_of_order"):

@@ -7,7 +7,7 @@ import inspect
 import logging
 import time
 import types
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable
 from typing import Any
 
 from .._db import drivers
@@ -34,6 +34,7 @@ from ..errors import Discard, RetryIn, Snooze, raise_if_outcome, sqlstate, unwra
 from . import django_orm
 from .job_result import encode_result
 from .transaction import AlreadyCompleted, JobTransaction
+from .transaction_watch import TransactionWatch
 
 # Errors after which we retry the transaction: serialization failure, deadlock and lock timeout.
 TRANSIENT_SQLSTATES = {"40001", "40P01", "55P03"}
@@ -72,15 +73,16 @@ async def run_async_handler(run: JobRun) -> Outcome | None:
                 return await _run_in_transaction_async(run)
             arguments = definition.handler_arguments(run)
             value = await run.call_handler_async(definition.function, *arguments)
-            if type(value) not in _SCALAR_TYPES:
-                value = await run.call_handler_async(_final_result, value)
+            if type(value) not in _SCALAR_TYPES or run.pending_calls:
+                value = await run.call_handler_async(_final_result, run, value)
             return _completion(run, value)
     except BaseException as error:
         return outcome_from_error(run, error)
 
 
-async def _final_result(value: Any) -> Any:
+async def _final_result(run: JobRun, value: Any) -> Any:
     value = await _resolve_result(value)
+    await run.check_awaited(run.pending_calls)
     raise_if_outcome(value)
     return value
 
@@ -171,7 +173,7 @@ def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value:
             if run.abort_reason is not None:
                 raise asyncio.CancelledError(run.abort_reason)
             async with django_orm.dedicated_thread():
-                return await _resolve_result(value), None
+                return await _final_result(run, value), None
         except BaseException as error:  # don't let SystemExit stop the event loop
             return None, error
 
@@ -205,7 +207,7 @@ def _call_in_transaction(run: JobRun, db: Any) -> Any:
 
 
 async def _await_in_transaction(run: JobRun, db: Any) -> Any:
-    return await _final_result(_call_with_connection(run, db))
+    return await _final_result(run, _call_with_connection(run, db))
 
 
 def _encode_tx_result(run: JobRun, value: object) -> str | None:
@@ -259,22 +261,6 @@ def _transaction_block(db: Any, is_async: bool) -> Any:
     return contextlib.nullcontext()
 
 
-@contextlib.contextmanager
-def _require_open_transaction(db: Any) -> Iterator[None]:
-    """Discards the job if its handler commits or rolls back.
-
-    A broken connection still reports an open transaction, so it doesn't trigger this check.
-    """
-    try:
-        yield
-    finally:
-        if not drivers.in_transaction(db):
-            raise Discard(
-                "a transactional handler must not commit or roll back its transaction. The job is"
-                " not retried, because that could repeat its writes"
-            )
-
-
 async def _outlast_steps(run: JobRun, is_async: bool) -> None:
     """Keeps a failed transaction open while steps are still running, as they may be after an abort.
 
@@ -295,10 +281,10 @@ def _run_in_transaction(run: JobRun) -> Outcome:
         try:
             with (transaction := definition.tx()) as entered:
                 db = _transaction_connection(run, transaction, entered)
-                drivers.connect_session(db)
+                connection = drivers.connect_session(db)
                 with _transaction_block(db, is_async=False):
                     try:
-                        with _require_open_transaction(db), job_tx.around_handler(db):
+                        with TransactionWatch(db, connection), job_tx.around_handler(db):
                             value = run.call_handler(_call_in_transaction, run, db)
                         job_tx.finish(_encode_tx_result(run, value))
                     except BaseException:
@@ -329,11 +315,11 @@ async def _run_in_transaction_async(run: JobRun) -> Outcome:
         try:
             async with (transaction := definition.tx()) as entered:
                 db = _transaction_connection(run, transaction, entered)
-                if inspect.isawaitable(connecting := drivers.connect_session(db)):
-                    await connecting
+                if inspect.isawaitable(connection := drivers.connect_session(db)):
+                    connection = await connection
                 async with _transaction_block(db, is_async=True):
                     try:
-                        with _require_open_transaction(db), job_tx.around_handler(db):
+                        with TransactionWatch(db, connection), job_tx.around_handler(db):
                             value = await run.call_handler_async(_await_in_transaction, run, db)
                         await job_tx.finish(_encode_tx_result(run, value))
                     except BaseException:

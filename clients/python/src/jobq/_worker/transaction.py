@@ -1,6 +1,6 @@
 """Runs a transactional handler's job operations inside its own transaction.
 
-This makes its steps, waits and completion atomic with its other writes.
+This makes its steps, child jobs and completion atomic with its other writes.
 """
 
 import asyncio
@@ -65,11 +65,11 @@ class JobTransaction:
     def around_handler(self, db: Any) -> Iterator[None]:
         """Routes the handler's operations through `db`.
 
-        The error from a suspension is swallowed, so that the transaction commits.
+        The error from `continue_as_new` is swallowed, so that the transaction commits.
         """
         run, steps = self._run, self._run.steps
         run.call_in_tx, run.steps = self.call, dict(steps or {})
-        run.finished_waits = run.final_failures = None  # these may have been rolled back
+        run.final_failures = None  # these may have been rolled back
         run.is_continuing = False
         run.set_finishing_in_tx(False)
         self._db, self._handler_running = db, True
@@ -128,8 +128,8 @@ class JobTransaction:
                 raise AlreadyCompleted
         elif (yield _IS_ACTIVE_SQL, [str(run.id)]):
             raise RuntimeError(
-                "the job's suspension was undone by a rollback to a savepoint: do not wait for"
-                " signals or child jobs inside a nested transaction"
+                "continue_as_new() was undone by a rollback to a savepoint: do not call it inside a"
+                " nested transaction"
             )
         return []
 

@@ -93,6 +93,7 @@ class _HandlerServer:
         self._pending_calls: dict[int, concurrent.futures.Future[Rows]] = {}
         self._call_ids = itertools.count()
         self._current_run: JobRun | None = None
+        self._stopping = False
         self._loop = asyncio.new_event_loop()
 
     def serve(self) -> None:
@@ -159,6 +160,8 @@ class _HandlerServer:
                     aborted.end(outcome)
                 if aborted.task is not None:
                     self._loop.call_soon_threadsafe(aborted.task.cancel, reason)
+            case ("stopping",):
+                self._stopping = True
             case ("response", call_id, rows, None):
                 self._pending_calls.pop(call_id).set_result(rows)
             case ("response", call_id, _, rejection):
@@ -184,6 +187,9 @@ class _HandlerServer:
         with self._update_lock:  # keep log lines from concurrent threads in order
             if run is self._current_run and run.updates is not None:
                 self._send("update", *run.updates.take_log(), run.updates.take_progress())
+
+    def is_stopping(self) -> bool:
+        return self._stopping
 
     def on_lease_lost(self, run: JobRun) -> None:
         if run is self._current_run:

@@ -112,7 +112,7 @@ class _HandlerProcess:
             (run.definition.queue, run.definition.name),
             {**fields, "headers": dict(run.headers)},
         )
-        kill_at = None
+        kill_at, knows_of_stop = None, False
         while True:
             if run.abort_reason is not None and kill_at is None:
                 self.send("abort", run.abort_reason, run.outcome)
@@ -124,7 +124,11 @@ class _HandlerProcess:
                     run.abort_reason,
                 )
                 raise EOFError
-            match self.receive():
+            message = self.receive()
+            if not knows_of_stop and run.writer.is_stopping():  # before any response to the message
+                self.send("stopping")
+                knows_of_stop = True
+            match message:
                 case ("call", call_id, job, action, values) if job == (run.id, run.token):
                     run.may_suspend = action in WAIT_ACTIONS  # no other call overlaps a wait
                     call = run.writer.call(run, action, *values)

@@ -1,0 +1,121 @@
+"""A Pydantic model's unset fields stay unset wherever it is stored."""
+
+import dataclasses
+import uuid
+from typing import Annotated, Any, Literal
+
+import pydantic
+import pytest
+
+import jobq
+from jobq.testing import enqueued, run_all
+
+
+class Update(pydantic.BaseModel, extra="forbid"):
+    name: str | None = None
+    email: str | None = None
+    active: bool = True
+    request: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
+
+
+class Cat(pydantic.BaseModel):
+    kind: Literal["cat"] = "cat"
+    lives: int = 9
+
+
+class Dog(pydantic.BaseModel):
+    kind: Literal["dog"] = "dog"
+
+
+Pet = Annotated[Cat | Dog, pydantic.Field(discriminator="kind")]
+
+
+class Order(pydantic.BaseModel):
+    buyer: Update = pydantic.Field(alias="theBuyer")
+    pets: list[Pet] = []
+    note: str = ""
+
+
+@dataclasses.dataclass
+class Box:
+    update: Update
+
+
+Updates = pydantic.RootModel[list[Update]]
+ADA = Update(name="Ada")
+CASES = {
+    "model": (Update, ADA),
+    "explicit defaults": (Update, Update(email=None, active=True)),
+    "nested": (Order, Order(theBuyer=ADA, pets=[Dog(), Cat(lives=9), Cat(kind="cat")])),
+    "list": (list[Update], [ADA, Update(email="a@b"), ADA]),
+    "dict": (dict[str, Update], {"long": ADA, "a": Update(active=False)}),
+    "int keys": (dict[int, Update], {10: ADA, 9: Update(active=False)}),
+    "dataclass": (tuple[int, Box], (1, Box(ADA))),
+    "root model": (Updates, Updates([ADA])),
+}
+
+
+def define(queue, hint, handler, **options):
+    handler.__annotations__ = {"payload": hint, "return": options.pop("result", Any)}
+    return jobq.job(queue=queue, **options)(handler)
+
+
+@pytest.mark.parametrize(("hint", "value"), CASES.values(), ids=CASES)
+def test_unset_fields_survive_payloads_steps_children_and_rounds(db, queue, hint, value):
+    adapter, seen = pydantic.TypeAdapter(hint), []
+
+    def both_dumps(copy):
+        return [adapter.dump_python(copy, exclude_unset=flag) for flag in (True, False)]
+
+    def workflow(payload, job):
+        seen.append(payload)
+        seen.append(job.step("load", lambda: payload, returns=hint))
+        seen.append(job.run("typed", typed, payload))
+        seen.append(job.run("untyped", untyped, payload, returns=hint))
+        assert job.run("plain", typed, payload, returns=Any) == full
+        if job.round == 1:
+            job.continue_as_new(payload)
+
+    full = adapter.dump_python(value, mode="json", by_alias=True)
+    typed = define(queue, hint, lambda payload: payload, name="typed", result=hint)
+    untyped = define(queue, hint, lambda payload: payload, name="untyped")
+    parsed = define(queue, Any, lambda p: seen.append(p), parse=adapter.validate_python)
+    parent = define(queue, hint, workflow)
+    parent.perform(value)
+    with db.transaction(force_rollback=True):
+        ids = [parent.enqueue(db, value), *parent.enqueue_many(db, [value])]
+        parsed.enqueue(db, value)
+        assert [jobq.get_job(db, job_id).payload for job_id in ids] == [full] * 2
+        seen += enqueued(db, parent)
+        run_all(db, [parent, typed, untyped, parsed])
+        assert [jobq.get_job(db, job_id).state for job_id in ids] == ["completed"] * 2
+    assert list(map(both_dumps, seen)) == [both_dumps(value)] * len(seen)
+
+
+def test_a_changed_default_does_not_change_a_stored_job(db, queue):
+    class Later(Update):
+        active: bool = False
+
+    define(queue, Update, lambda payload: None).enqueue(db, ADA)
+    (later,) = enqueued(db, define(queue, Later, lambda payload: None))
+    assert (later.active, later.model_fields_set) == (True, {"name"})
+
+
+def test_a_new_payload_does_not_inherit_unset_fields(db, queue):
+    def fields():
+        return [update.model_fields_set for update in enqueued(db, save)]
+
+    complete = Update(**ADA.model_dump())
+    save = define(queue, Update, lambda payload: None)
+    job_id = save.enqueue(db, ADA, unique_key="a")
+    job = jobq.get_job(db, job_id)
+    jobq.alter_job(db, job_id, payload={**job.payload, "email": "a@b"})
+    assert fields() == [{"name", "email"}]
+    save.enqueue(db, complete, unique_key="a", on_conflict="replace")
+    save.enqueue(db, complete, headers=job.headers)
+    assert fields() == [complete.model_fields_set] * 2
+
+    def again(payload, job):
+        return sorted(payload.model_fields_set) if job.round > 1 else job.continue_as_new(complete)
+
+    assert define(queue, Update, again).perform(ADA) == sorted(complete.model_fields_set)
