@@ -30,7 +30,8 @@ export interface HandlerLimits {
 	timeout?: string;
 }
 
-// This is global for the same reason as SERIALIZE_CHILDREN.
+// These are global for the same reason as SERIALIZE_CHILDREN.
+export const LIMITS = Symbol.for('jobq.limits');
 export const SERIALIZE_ROUND = Symbol.for('jobq.asRound');
 
 // A definition and its handler, as registered with one worker.
@@ -38,7 +39,7 @@ export interface Registration extends Pick<DefineOptions<unknown>, 'queue' | 'pa
 	name: string;
 	aroundJob: JobMiddleware[];
 	handler: Handler;
-	limits: HandlerLimits;
+	[LIMITS]: HandlerLimits;
 	// Serializes the job's next round inside its enqueue middleware, and passes it to send(). The
 	// headers are null if there is no middleware that could have changed them.
 	[SERIALIZE_ROUND]: <T>(

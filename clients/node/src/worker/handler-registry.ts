@@ -1,7 +1,7 @@
 // Selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
 
 import type { MaybeObject } from '../db/types';
-import type { Registration } from '../job/handlers';
+import { LIMITS, type Registration } from '../job/handlers';
 import type { JobRun } from './claimed-job';
 import { matchesQueue } from './slots';
 
@@ -13,7 +13,7 @@ function isDeadLetter(run: JobRun): boolean {
 	return String(origin.job_id) !== run.id && origin.queue !== run.queue;
 }
 
-type Named = Pick<Registration, 'name' | 'queue' | 'limits'>;
+type Named = Pick<Registration, 'name' | 'queue' | typeof LIMITS>;
 
 // jobq._dequeue_any() repeats this choice to apply the handlers' limits, so keep the two in sync.
 export class HandlerRegistry<Entry extends Named = Registration> {
@@ -30,7 +30,7 @@ export class HandlerRegistry<Entry extends Named = Registration> {
 				this.#patterns = [...this.#patterns, queue].sort((a, b) => b.length - a.length);
 		}
 		this.#byQueue.get(queue)!.set(name, definition);
-		this.hasTimeout ||= definition.limits.timeout !== undefined;
+		this.hasTimeout ||= definition[LIMITS].timeout !== undefined;
 		this.#limits = undefined;
 	}
 
@@ -45,10 +45,10 @@ export class HandlerRegistry<Entry extends Named = Registration> {
 	}
 
 	#serializeLimits(): string | null {
-		if (this.all.every(({ limits }) => (limits.max_attempts ?? limits.timeout) === undefined))
-			return null;
+		const hasMaxAttempts = this.all.some((entry) => entry[LIMITS].max_attempts !== undefined);
+		if (!hasMaxAttempts && !this.hasTimeout) return null;
 		const limitsByName = (byName: Map<string, Entry>) =>
-			Object.fromEntries([...byName].map(([name, { limits }]) => [name, limits]));
+			Object.fromEntries([...byName].map(([name, entry]) => [name, entry[LIMITS]]));
 		const queues = [...this.#byQueue].map(([queue, byName]) => [queue, limitsByName(byName)]);
 		return JSON.stringify(Object.fromEntries(queues));
 	}
