@@ -24,6 +24,7 @@ class Position:
 
     depth: int = 0
     may_wait: bool = True  # false if a parallel branch may be waiting
+    is_beside_wait: bool = False
     may_recover: bool = True  # whether a step may fail once, and then succeed
     may_exhaust: bool = False  # whether a step may use up the job's attempts
     final_rate: float = 0
@@ -143,6 +144,8 @@ class Generator:
             exhausts = not fails and self.random.random() < 0.5
             position = dataclasses.replace(position, may_recover=False, may_exhaust=exhausts)
         others = dataclasses.replace(position, may_wait=False, final_rate=0)
+        if position.may_wait:
+            others = dataclasses.replace(others, is_beside_wait=True)
         branches = [self.body(others) for _ in range(self.random.randint(1, 2))]
         main = dataclasses.replace(position, **{"may_wait": False} if fails else {"final_rate": 0})
         branches.insert(self.random.randint(0, len(branches)), self.body(main))
@@ -183,9 +186,11 @@ class Generator:
     def start(self, position):
         return ["start", next(self.labels), self.child_body(position), self.body(position)]
 
-    def pages(self, _):
+    def pages(self, position):
+        """Beside a wait, the loop must be in a step, or replaying that wait may be fatal."""
         self.has_checkpoint = True
-        return ["pages", next(self.labels), self.random.randint(1, 3)]
+        loop = ["pages", next(self.labels), self.random.randint(1, 3)]
+        return ["step", next(self.labels), [loop]] if position.is_beside_wait else loop
 
 
 def is_final(options):

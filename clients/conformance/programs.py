@@ -12,6 +12,7 @@ The other words select kinds of handlers (perform, inline, plain, tx, subprocess
 
 import argparse
 import collections
+import concurrent.futures
 import contextlib
 import dataclasses
 import itertools
@@ -45,6 +46,7 @@ HANDLERS = ("perform", "inline", "plain", "tx", "subprocess")
 # Each kind of run, and how many programs it gets for every 100 of the first kind.
 RUNS = {"fail": 100, "replace": 20, "cancel": 15, "graceful": 12, "deploy": 8, "crash": 12}
 BATCH_SIZE = 250
+CONCURRENT_SETUPS = 2  # each spends most of its time waiting
 KEY = "KEY"  # stands for the prefix that makes a program's labels unique within its batch
 UNKNOWN = object()  # a result that has been rolled back
 
@@ -477,18 +479,23 @@ def main(directory):
         parser.error("specify at least one library: " + ", ".join(LIBRARIES))
 
     results = []
+    commands = {library: adapter_of(library, directory) for library in libraries}
     server = Server()
+
+    def report(setup: Setup) -> tuple[str, list[str]]:
+        start, count = time.monotonic(), max(options.count * RUNS[setup.run] // 100, 1)
+        seeds = range(options.seed, options.seed + count)
+        lines = check(server, commands[setup.library], setup, seeds)
+        return f"{setup}: {count} programs ({time.monotonic() - start:.1f} s)", lines
+
     try:
         setups = itertools.starmap(
             Setup, itertools.product(libraries, handlers or HANDLERS, runs or RUNS)
         )
-        for setup in filter(Setup.is_possible, setups):
-            start, count = time.monotonic(), max(options.count * RUNS[setup.run] // 100, 1)
-            seeds = range(options.seed, options.seed + count)
-            lines = check(server, adapter_of(setup.library, directory), setup, seeds)
-            results.append(not lines)
-            title = f"{setup}: {count} programs ({time.monotonic() - start:.1f} s)"
-            print(f"{'not ok' if lines else 'ok'} - {title}", *lines, sep="\n#   ", flush=True)
+        with concurrent.futures.ThreadPoolExecutor(CONCURRENT_SETUPS) as pool:
+            for title, lines in pool.map(report, filter(Setup.is_possible, setups)):
+                results.append(not lines)
+                print(f"{'not ok' if lines else 'ok'} - {title}", *lines, sep="\n#   ", flush=True)
         crashes = server.crashes()
         results.append(not crashes)
         print(f"{'not ok' if crashes else 'ok'} - no server crashed", *crashes, sep="\n#   ")

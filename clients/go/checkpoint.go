@@ -76,11 +76,13 @@ func Checkpoint[T any](job *Job) (value T, found bool, err error) {
 }
 
 func (j *Job) recordCheckpointReader() {
-	reader, used := j.callingStep(), j.usedNames()
+	readers, used := j.callingSteps(), j.usedNames()
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
-	if !slices.Contains(used.readers, reader) {
-		used.readers = append(used.readers, reader)
+	for _, reader := range readers {
+		if !slices.Contains(used.readers, reader) {
+			used.readers = append(used.readers, reader)
+		}
 	}
 }
 
@@ -90,7 +92,8 @@ func (j *Job) recordCheckpointReader() {
 func (j *Job) checkWaitReplay(ctx context.Context, used *usedNames, wait string) error {
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
-	enclosesWait := func(reader *stepScope) bool { return reader == nil || j.scope(ctx).isInside(reader) }
+	scope := j.scope(ctx)
+	enclosesWait := func(reader *stepScope) bool { return reader == nil || scope.isInside(reader) }
 	if !used.checkpointMoved || !slices.ContainsFunc(used.readers, enclosesWait) {
 		return nil
 	}

@@ -25,7 +25,7 @@ type usedNames struct {
 	checkpoints atomic.Int64 // how many this run has saved
 
 	// Protected by the job's checkpointMu.
-	readers         []*stepScope // the steps, or nil for the handler, that read an earlier run's checkpoint
+	readers         []*stepScope // the callingSteps that have read an earlier run's checkpoint
 	checkpointMoved bool         // a different one has been saved since
 
 	// Only the job's open wait uses these fields.
@@ -82,23 +82,23 @@ func inspectStack() (stepDepth int, onHandlerGoroutine bool) {
 	return stepDepth, onHandlerGoroutine
 }
 
-// callingStep returns the step that a caller without a context is in. It returns nil if there is
-// none, or if parallel steps make that ambiguous.
-func (j *Job) callingStep() (caller *stepScope) {
-	if j.stepCount.Load() == 0 {
-		return nil
-	}
-	depth, _ := inspectStack()
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for _, step := range j.runningSteps {
-		if step.depth == depth && caller != nil {
-			return nil
-		} else if step.depth == depth {
-			caller = step
+// callingSteps returns the steps that a caller without a context may be in. Parallel steps look
+// alike on the stack, so there can be several. A nil element stands for the handler.
+func (j *Job) callingSteps() (callers []*stepScope) {
+	if j.stepCount.Load() > 0 {
+		depth, _ := inspectStack()
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		for _, step := range j.runningSteps {
+			if step.depth == depth {
+				callers = append(callers, step)
+			}
 		}
 	}
-	return caller
+	if callers == nil {
+		return []*stepScope{nil}
+	}
+	return callers
 }
 
 // nextWaitName numbers repeated waits with the same name ("vote", "vote#2" and so on), so that each
