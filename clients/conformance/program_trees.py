@@ -71,7 +71,9 @@ class Generator:
             self.prepare_for_deploys(is_slow=seed % 8 == 1)
         elif run == "replace" and seed % 2 == 1:
             # The provider has seen this job's key, although the job has saved nothing.
-            self.program.insert(0, ["effect", next(self.labels), {"ms": 0, "fail": 1, "lost": True}])
+            self.program.insert(
+                0, ["effect", next(self.labels), {"ms": 0, "fail": 1, "lost": True}]
+            )
 
     def round(self, position):
         """Every round uses the same names, so whatever an earlier one left behind would show."""
@@ -104,7 +106,9 @@ class Generator:
             if not is_final(options) and self.random.random() < 0.7:
                 options["limit"] = options.get("fail", 0) + 1
         slow = {"ms": SLOW_STEP_MS, "abortable": True, "limit": 1}
-        self.program[:0] = [["effect", next(self.labels), slow] for _ in range(SLOW_STEPS * is_slow)]
+        self.program[:0] = [
+            ["effect", next(self.labels), slow] for _ in range(SLOW_STEPS * is_slow)
+        ]
 
     def body(self, position, most=2):
         return [self.node(position) for _ in range(self.random.randint(1, most))]

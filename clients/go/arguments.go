@@ -46,7 +46,8 @@ func (a *sqlCall) add(name, sqlType, value string) {
 }
 
 func (a *sqlCall) hasAny(names ...string) bool {
-	return slices.ContainsFunc(names, func(name string) bool { return a.args[name].expression != "" })
+	return slices.ContainsFunc(names,
+		func(name string) bool { return a.args[name].expression != "" })
 }
 
 // checkText sets a.err if a value is not valid UTF-8. JSON encoding would silently replace the

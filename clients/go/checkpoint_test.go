@@ -76,7 +76,9 @@ func TestOneApprovalReleasesOnePayment(t *testing.T) {
 			queues(t, "payouts")
 			kind, paid := jobq.Define[int]("pay", "payouts"), 0
 			w := worker(t, jobq.Queues{"payouts": 1})
-			name := func(part int) string { return strings.ReplaceAll(wait, "{part}", fmt.Sprint(part)) }
+			name := func(part int) string {
+				return strings.ReplaceAll(wait, "{part}", fmt.Sprint(part))
+			}
 			jobq.Handle(w, kind, func(ctx context.Context, parts int, job *jobq.Job) (any, error) {
 				part, _, err := jobq.Checkpoint[int](job)
 				for ; part < parts && err == nil; part++ {

@@ -335,7 +335,8 @@ func (d Definition[T]) childJobs(payloads []T, options []ChildOption) childJobs 
 		payload: func(i int) (json.RawMessage, error) { return pgjson.EncodePayload(payloads[i]) },
 		validate: func() error {
 			for _, payload := range payloads {
-				if _, err := d.buildCall("enqueue", []T{payload}, combineOptions(options)); err != nil {
+				_, err := d.buildCall("enqueue", []T{payload}, combineOptions(options))
+				if err != nil {
 					return err
 				}
 			}

@@ -81,7 +81,8 @@ func (j *jobRun) timeoutMessage() string {
 	case flagQueueTimeout:
 		owner = "its queue's"
 	}
-	return "timed out after " + duration + ". If the job needs longer, increase " + owner + " timeout"
+	return "timed out after " + duration +
+		". If the job needs longer, increase " + owner + " timeout"
 }
 
 // coolDownOperation returns the cool-down to send before releasing the job, or nil if there is

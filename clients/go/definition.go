@@ -26,8 +26,8 @@ type Definition[T any] struct {
 // variable.
 //
 // A handler serves only its definition's queue, which can be a pattern such as "mail*". A handler
-// for the name "*" receives that queue's other jobs: use json.RawMessage as T to accept any payload.
-// Jobs enqueued without a name have the name "".
+// for the name "*" receives that queue's other jobs: use json.RawMessage as T to accept any
+// payload. Jobs enqueued without a name have the name "".
 func Define[T any](name, queue string, options ...EnqueueOption) Definition[T] {
 	return Definition[T]{name: name, queue: queue, options: options}
 }
@@ -107,8 +107,8 @@ func (d Definition[T]) buildCall(
 	function string, payloads []T, options optionFunc,
 ) (*sqlCall, error) {
 	if strings.HasSuffix(d.queue, "*") {
-		return nil, fmt.Errorf("jobq: cannot enqueue job %q to the pattern %q: choose a queue with "+
-			"WithQueue", d.name, d.queue)
+		return nil, fmt.Errorf("jobq: cannot enqueue job %q to the pattern %q: choose a queue "+
+			"with WithQueue", d.name, d.queue)
 	}
 	bulkCount := 0
 	if function == "enqueue_many" {

@@ -18,7 +18,8 @@ import (
 //
 // The handler cannot wait, because it would repeat its writes when the job resumes: [Job.Suspend],
 // [Run], [RunMany] and [ChildHandle.Result] mark the job dead. Wait in a regular handler, and make
-// the writes in a transactional child job. Steps, checkpoints, [Start] and [Job.ContinueAsNew] work.
+// the writes in a transactional child job. Steps, checkpoints, [Start] and [Job.ContinueAsNew]
+// are allowed.
 //
 // Parallel steps share tx. They may call its Exec and QueryRow methods concurrently, because those
 // statements take turns with each other and with the saving of steps. Use its other methods, such
@@ -112,7 +113,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			if pgxTx, ok := any(&tx).(*pgx.Tx); ok {
 				*pgxTx = handlerTx{*pgxTx, shared, job}
 			}
-			// Recover from a panic here, so that we can still tell whether the handler has committed.
+			// Recover from a panic here, so that we can still detect a commit by the handler.
 			value, err = job.callHandler(ctx, func() (any, error) {
 				return callRecovering(ctx,
 					func(ctx context.Context) (any, error) { return fn(ctx, payload, job, tx) })

@@ -37,11 +37,12 @@ func TestPerformFollowsTheWorkersRules(t *testing.T) {
 	parent, child := jobq.Define[string]("parent", "q"), jobq.Define[int]("child", "t_*")
 	w := worker(t, jobq.Queues{"*": 1})
 	jobq.Handle(w, child, func(context.Context, int, *jobq.Job) (any, error) { return 1, nil })
+	keyed := child.WithQueue("t_1").WithUniqueKey(func(int) string { return "k" })
 	children := map[string]jobq.Definition[int]{
 		"<nil>":                  child.WithQueue("t_1"),
 		`only serves "t_*"`:      child.WithQueue("other"),
 		"to the pattern":         child,
-		"derives its unique key": child.WithQueue("t_1").WithUniqueKey(func(int) string { return "k" }),
+		"derives its unique key": keyed,
 	}
 	run := func(ctx context.Context, which string, job *jobq.Job) (any, error) {
 		return jobq.Run[int](ctx, job, "child", children[which], 0)
@@ -95,6 +96,6 @@ func TestHandoverInAChunkCostsNoJobAnAttempt(t *testing.T) {
 		})
 	must(kind.EnqueueMany(ctx, pool, []int{1, 2, 3}))
 	check(w.Run(ctx))
-	equal(t, "released jobs", value(t,
-		"SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'ready' AND attempt = 0", name), 3)
+	equal(t, "released jobs", value(t, `SELECT count(*) FROM jobq.jobs
+		WHERE queue = $1 AND state = 'ready' AND attempt = 0`, name), 3)
 }

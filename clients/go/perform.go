@@ -132,5 +132,6 @@ func (h handlerRegistry) require(queue, name string) (*handler, error) {
 	if entry := h.find(queue, name); entry != nil {
 		return entry, nil
 	}
-	return nil, errors.New("jobq: the worker has " + h.describeMissing(&Job{Queue: queue, Name: name}))
+	problem := h.describeMissing(&Job{Queue: queue, Name: name})
+	return nil, errors.New("jobq: the worker has " + problem)
 }

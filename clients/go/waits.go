@@ -71,7 +71,7 @@ func (j *Job) suspend(
 			return false, err
 		}
 		wait = used.nextWaitName(name)
-		// The wait that woke the job counts as finished, although the server has yet to record that.
+		// The wait that woke the job counts as finished, although the server hasn't recorded that.
 		wokeJob := j.onReached(`wait "` + wait + `"`)
 		if result, found, err = j.store.findWait(wait); found {
 			used.recordWait(name, wait)

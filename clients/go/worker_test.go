@@ -400,10 +400,11 @@ func TestWorkerUsesTwoConnectionsForManyQueues(t *testing.T) {
 		run(t, "SELECT jobq.create_queue('"+name+"')")
 	}
 	w := worker(t, queues, jobq.Name("many"))
-	jobq.Handle(w, jobq.Define[int]("do", "many-*"), func(context.Context, int, *jobq.Job) (any, error) {
-		time.Sleep(time.Millisecond)
-		return nil, nil
-	})
+	jobq.Handle(w, jobq.Define[int]("do", "many-*"),
+		func(context.Context, int, *jobq.Job) (any, error) {
+			time.Sleep(time.Millisecond)
+			return nil, nil
+		})
 	start(t, w)
 	for name := range queues {
 		_, _ = jobq.Define[int]("do", name).EnqueueMany(ctx, pool, make([]int, 20))
@@ -416,7 +417,8 @@ func TestWorkerSurvivesDisconnectsAndMissingQueue(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 10, "comes later": 1}, jobq.Name("broken"))
-	jobq.Handle(w, kind.WithQueue("*"), func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
+	jobq.Handle(w, kind.WithQueue("*"),
+		func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 	start(t, w)
 	jobs := 0
 	for range 20 {

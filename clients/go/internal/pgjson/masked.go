@@ -1,6 +1,6 @@
 package pgjson
 
-// This file finds values whose marshal method hides their contents, as secrets do with "[REDACTED]".
+// This file finds values whose marshal method hides their contents, as in "[REDACTED]".
 //
 // Comparing a value with its decoded copy is not enough. Decimals, dates and addresses come back in
 // another representation, and private caches come back empty. So we look for text that has been
@@ -54,7 +54,7 @@ func isMasked(v reflect.Value, isReadBack bool) bool {
 // replacementSearch compares a value with its decoded copy, looking for a string that has other
 // text in the copy. Text that is merely left out does not count, as with a json:"-" tag.
 type replacementSearch struct {
-	// Also compare unexported fields and slices, which often differ harmlessly, as a sorted set does.
+	// Also compare unexported fields and slices, which often differ harmlessly.
 	isStrict bool
 	visited  map[reference]bool
 }
@@ -72,7 +72,8 @@ func (s *replacementSearch) visit(v, decoded reflect.Value) bool {
 		return s.enter(v, decoded) && s.visit(v.Elem(), decoded.Elem())
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if (s.isStrict || v.Type().Field(i).IsExported()) && s.visit(v.Field(i), decoded.Field(i)) {
+			isCompared := s.isStrict || v.Type().Field(i).IsExported()
+			if isCompared && s.visit(v.Field(i), decoded.Field(i)) {
 				return true
 			}
 		}

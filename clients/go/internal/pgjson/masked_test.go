@@ -92,7 +92,8 @@ func TestMaskedValueIsRefusedExceptForDisplay(t *testing.T) {
 		_, asResult := Encode("result", value)
 		_, asPayload := EncodeRoundTrip("payload", value)
 		for _, err := range []error{asResult, asPayload} {
-			if text := fmt.Sprint(err); !strings.Contains(text, "masks") || strings.Contains(text, "hunter") {
+			text := fmt.Sprint(err)
+			if !strings.Contains(text, "masks") || strings.Contains(text, "hunter") {
 				t.Errorf("%T: error = %v, want one about a mask, without the value", value, err)
 			}
 		}

@@ -200,7 +200,8 @@ func (c *valueCheck) visitMarshaler(v reflect.Value, info *typeInfo) *valueProbl
 	}
 	if !c.allowsMasks && isMasked(v, c.isReadBack || info.unmarshals) {
 		return &valueProblem{reason: fmt.Sprintf("is a %s, whose marshal method masks or replaces "+
-			`its contents: store an ID or a plain string instead, or tag the field json:"-"`, v.Type())}
+			`its contents: store an ID or a plain string instead, or tag the field json:"-"`,
+			v.Type())}
 	}
 	if info.embeddedMarshaler < 0 {
 		return nil
@@ -321,8 +322,9 @@ func collectFields(t reflect.Type, index []int, outer []reflect.Type) (fields []
 			fields = append(fields, collectFields(target, fieldIndex, outer)...)
 			continue
 		}
-		omitsZero := strings.Contains(options, "omitzero") || strings.Contains(options, "omitempty") &&
-			f.Type.Kind() != reflect.Struct && f.Type.Kind() != reflect.Array
+		omitsZero := strings.Contains(options, "omitzero") ||
+			strings.Contains(options, "omitempty") &&
+				f.Type.Kind() != reflect.Struct && f.Type.Kind() != reflect.Array
 		field := structField{
 			name: f.Name, index: fieldIndex, omitsZero: omitsZero,
 			isExported: f.IsExported() && !isEmbeddedStruct || isEmbeddedStruct && name != "",

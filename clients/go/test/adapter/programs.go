@@ -157,7 +157,9 @@ func (p program) effect(ctx context.Context, value raw, label string, o effectOp
 			_, err = p.tx.Exec(context.WithoutCancel(ctx),
 				"INSERT INTO effect VALUES ($1, $2::text::json)", name, string(value))
 		} else {
-			tell(object{"event": "effect", "name": name, "value": value, "key": p.job.IdempotencyKey()})
+			tell(object{
+				"event": "effect", "name": name, "value": value, "key": p.job.IdempotencyKey(),
+			})
 		}
 		return err
 	}
