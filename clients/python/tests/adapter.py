@@ -409,7 +409,7 @@ def is_sealed(job: Any) -> bool:
 
 def job_named(name: str | None, defaults: dict[str, Any] | None = None) -> Any:
     name = name or "do"
-    if name in JOBS and not defaults:
+    if name in JOBS and name != "strict" and not defaults:  # its parse would refuse the enqueue
         return JOBS[name]
     options = {
         option: value.__getitem__ if isinstance(value, list) else value
