@@ -12,6 +12,7 @@ import (
 	"encoding/json/jsontext"
 	"reflect"
 	"regexp"
+	"strings"
 )
 
 const maskPattern = `"(?:REDACTED|(?i:[\[<(](?:redacted|masked|hidden|secret|filtered)[\]>)])|` +
@@ -44,11 +45,12 @@ func isMasked(v reflect.Value, isReadBack bool) bool {
 		search := replacementSearch{isStrict: isStrict}
 		return search.visit(v, decoded.Elem())
 	}
-	if err != nil || !isReplaced(true) {
-		return false
+	looksMasked := func() bool {
+		zero := reflect.New(v.Type()).Elem()
+		return containsMask.Match(text) ||
+			bytes.Equal(text, marshalOrNil(zero, jsontext.EscapeForHTML(false)))
 	}
-	return isReadBack && isReplaced(false) || containsMask.Match(text) ||
-		bytes.Equal(text, marshalOrNil(reflect.New(v.Type()).Elem(), jsontext.EscapeForHTML(false)))
+	return err == nil && (isReadBack && isReplaced(false) || isReplaced(true) && looksMasked())
 }
 
 // replacementSearch compares a value with its decoded copy, looking for a string that has other
@@ -65,6 +67,9 @@ func (s *replacementSearch) visit(v, decoded reflect.Value) bool {
 	}
 	switch v.Kind() {
 	case reflect.String:
+		if s.isStrict { // a private field may have the text as it was parsed, such as "v0.0.0"
+			return v.Len() > 0 && !strings.Contains(v.String(), decoded.String())
+		}
 		return v.Len() > 0 && decoded.Len() > 0 && v.String() != decoded.String()
 	case reflect.Interface:
 		return s.visit(v.Elem(), decoded.Elem())

@@ -1,6 +1,7 @@
 package pgjson
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -57,8 +58,10 @@ type (
 func (v visibility) MarshalText() ([]byte, error) { return []byte("hidden"), nil }
 func (v status) MarshalText() ([]byte, error)     { return []byte(strings.ToUpper(string(v))), nil }
 func (v date) MarshalJSON() ([]byte, error)       { return v.UTC().MarshalJSON() }
-func (v version) MarshalText() ([]byte, error)    { return []byte(v.number), nil }
-func (v userRef) MarshalText() ([]byte, error)    { return []byte(v.ID), nil }
+func (v version) MarshalText() ([]byte, error) {
+	return []byte(cmp.Or(v.number, "0.0.0")), nil
+}
+func (v userRef) MarshalText() ([]byte, error) { return []byte(v.ID), nil }
 
 func (v *status) UnmarshalText(text []byte) error {
 	*v = status(strings.ToLower(string(text)))
@@ -118,7 +121,8 @@ func TestOrdinaryMarshalersAreNotTakenForMasks(t *testing.T) {
 		pgtype.UUID{Bytes: [16]byte{1}, Valid: true}, pgtype.Text{String: "stale"},
 		pgtype.Text{String: "[REDACTED]", Valid: true}, "[REDACTED]",
 		visibility(1), status("active"), encoded("hunter2"), tags{"b", "a"},
-		version{"1.2.0", "v1.2"}, userRef{"7", "Ada"}, optional{Skipped: "hunter2"},
+		version{"1.2.0", "v1.2"}, version{"0.0.0", "v0.0.0"},
+		userRef{"7", "Ada"}, optional{Skipped: "hunter2"},
 	} {
 		if _, err := EncodeRoundTrip("payload", value); err != nil {
 			t.Errorf("%T: %v", value, err)
