@@ -149,6 +149,13 @@ def continued(self, how):
         raise self.replace(chord([add.s(1, 2)], total.s()) if how == "chord" else add.s(1, 2))
 
 
+@app.task(bind=True, autoretry_for=(ConnectionError,), retry_kwargs={"countdown": 0.01})
+def flaky(self):
+    if self.request.retries == 0:
+        raise ConnectionError("the real cause")
+    return self.request.retries
+
+
 @app.task
 def shut_down_cold():
     signal.raise_signal(signal.SIGQUIT)

@@ -83,7 +83,7 @@ def test_task_is_stored_and_completed_as_a_job():
     becomes(result, "completed")
     assert jobs(result, "queue, name, worker") == [("celery", "shop.confirm", MAIN)]
     query = "SELECT on_dead, keep_completed, keep_dead FROM jobq.queues WHERE queue = 'celery'"
-    assert sql(query) == [("skip", datetime.timedelta(hours=1), datetime.timedelta(days=30))]
+    assert sql(query) == [("block", datetime.timedelta(hours=1), datetime.timedelta(days=30))]
 
 
 def test_headers_and_large_messages_arrive_unchanged():
@@ -242,8 +242,32 @@ def test_group_runs_in_order_without_blocking_other_tasks():
     assert value(shop.confirm_in_order("bob")) == "confirmed to bob"
     assert jobs(last) == [("ready",)]
     tasks.mark("group go")
+    until(lambda: sql("SELECT 1 FROM jobq.groups WHERE group_key = 'ada' AND state = 'blocked'"))
+    assert jobs(last) == [("ready",)]
+    sql("SELECT jobq.unblock_group('celery', 'ada', head => 'skip')")
     value(last)
     assert marks("group") == ["started", "go", "last"]
+
+
+@pytest.mark.versions
+@pytest.mark.parametrize(
+    "setting", ["on_retry => 'hold'", "on_retry => 'pass'", "group_concurrency => 2"]
+)
+def test_retry_fails_a_task_only_if_its_group_must_wait_for_it(start, setting):
+    queue = f"retry_{setting.split()[-1].strip("'")}"
+    sql(f"SELECT jobq.create_queue(%s, {setting})", queue)
+    worker = worker_of(start, queue, "-P", "solo")
+    result = tasks.flaky.apply_async(queue=queue, headers={"jobq_group": "a"})
+    if "hold" in setting:
+        becomes(result, "dead")
+        ((error,),) = jobs(result, "last_error")
+        assert "on_retry => 'pass'" in error.splitlines()[0]
+        assert "the real cause" in error
+        assert sql("SELECT state FROM jobq.groups WHERE queue = %s", queue) == [("blocked",)]
+        until(lambda: result.state == "FAILURE")
+    else:
+        assert value(result) == 1
+    kill(worker)
 
 
 def test_group_without_acks_late_warns_once(start, tmp_path):
@@ -262,6 +286,8 @@ def test_group_without_acks_late_warns_once(start, tmp_path):
         (URL, {}, {"acks_late": True}, True),
         (URL, {"CELERY_TASK_ACKS_LATE": False}, {}, True),
         (URL, {"CELERY_TASK_ANNOTATIONS": {"*": {"acks_late": True}}}, {}, True),
+        (URL, {"CELERY_TASK_ACKS_LATE": True}, {"acks_late": False}, True),
+        (URL, {"acks_late": True}, {}, False),
         ("memory://", {}, {}, True),
     ],
 )

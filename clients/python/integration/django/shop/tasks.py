@@ -55,7 +55,7 @@ def atomic_echo(value):
     return value
 
 
-@task(unique_key=lambda kind: kind)
+@task(unique_key=lambda kind: kind, on_conflict="keep")
 def misbehave(kind):
     if kind == "sql":
         connection.cursor().execute("SELECT 1 / 0")

@@ -1,5 +1,6 @@
 """The Django task backend, with its worker, test helpers and admin pages."""
 
+import dataclasses
 import datetime
 import io
 import logging
@@ -198,6 +199,34 @@ class InTransaction(RunTasks, TestCase):
         self.assertEqual(first, second)
         jobq.cancel(connection, int(first.id))
         self.assertIs(reloaded(first).errors[0].exception_class, JobError)
+
+    def test_unique_keys_belong_to_one_task_and_need_a_conflict_policy(self):
+        def keyed(task, **options):
+            return dataclasses.replace(task, unique_key=lambda value: value, **options)
+
+        with self.assertRaisesMessage(TypeError, "must set on_conflict or unique_for"):
+            keyed(echo).enqueue(7)
+        keyed(echo).enqueue(None)  # no key
+        for key in 7, "x" * 256:
+            kept = keyed(confirm, unique_for="1 hour").enqueue(key)
+            first, second = (keyed(echo, on_conflict="replace").enqueue(key) for _ in range(2))
+            self.assertEqual(first.id, second.id)
+            self.assertNotEqual(first.id, kept.id)
+        first = keyed(echo, on_conflict="keep").enqueue(7)
+        self.assertEqual(jobq.find_job(connection, "default", "shop.tasks.echo:7"), int(first.id))
+        with self.assertRaisesMessage(InvalidTask, "on_conflict must be"):
+            keyed(echo, on_conflict="skip")
+        with self.assertRaisesMessage(InvalidTask, "unique_for requires unique_key"):
+            dataclasses.replace(echo, unique_for="1 hour")
+
+    def test_task_limits_apply_to_a_job_from_sql(self):
+        call = '{"args": ["ada", -1], "kwargs": {}}'
+        rows(f"SELECT jobq.enqueue('billing', '{call}', name => '{charge.module_path}')")
+        with self.assertLogs(level="WARNING"):
+            run_tasks(ahead="1 day")
+        self.assertEqual(
+            rows("SELECT state, attempt FROM jobq.jobs"), [("dead", charge.max_attempts)]
+        )
 
     def test_queues_are_created_by_migrate_and_on_demand(self):
         backend = {"BACKEND": "jobq.django.Backend", "QUEUES": [], "OPTIONS": {"lease": "1 min"}}

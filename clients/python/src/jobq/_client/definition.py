@@ -147,6 +147,7 @@ class Definition[P](BaseDefinition[P]):
         self._returns = returns
         self.is_async = inspect.iscoroutinefunction(function)
         self.arity = _count_positional_params(self.name, function, tx is not None)
+        self.task_options: dict[str, dict[str, Any]] = {}  # of the jobs that `resolve` handles
         self.bulk = self.resolve = self.on_finished = self.on_begin_failed = None
         self.prefetches_job_info = self.reuses_django_threads = False
         self.queue_options = {}
@@ -180,13 +181,15 @@ class Definition[P](BaseDefinition[P]):
         declared = self._returns if returns is None else returns
         return codec_for(self.__wrapped__, declared, returns_list=self.bulk is not None)
 
-    def handler_limits(self) -> dict[str, Any]:
-        """Internal: returns the limits for jobs that have none, in the form that a claim sends."""
-        limits = {name: self._defaults.get(name) for name in ("max_attempts", "timeout")}
+    def handler_limits(self) -> dict[str, dict[str, Any]]:
+        """Internal: returns the limits of this handler's jobs by name, as a claim sends them."""
         return {
-            name: int(value) if name == "max_attempts" else interval(value)
-            for name, value in limits.items()
-            if value is not None
+            name: {
+                limit: int(value) if limit == "max_attempts" else interval(value)
+                for limit in ("max_attempts", "timeout")
+                if (value := options.get(limit)) is not None
+            }
+            for name, options in {self.name: self._defaults, **self.task_options}.items()
         }
 
     def with_middleware(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:

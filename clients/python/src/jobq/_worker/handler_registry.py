@@ -19,10 +19,9 @@ class HandlerRegistry:
         patterns = [queue for queue in self._by_queue if queue.endswith("*")]
         self._patterns = sorted(patterns, key=len, reverse=True)
         # The server repeats for_job()'s choice, so it must know the handlers without limits too.
-        limits = {
-            queue: {name: definition.handler_limits() for name, definition in handlers.items()}
-            for queue, handlers in self._by_queue.items()
-        }
+        limits: dict[str, dict[str, Any]] = {queue: {} for queue in self._by_queue}
+        for (queue, _), definition in definitions.items():
+            limits[queue] |= definition.handler_limits()
         has_limits = any(any(handlers.values()) for handlers in limits.values())
         self.limits = _text.to_json(limits) if has_limits else None  # for each claim to send
 

@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Mapping
 from typing import Any
 
+from celery import current_task
 from kombu.utils import json as kombu_json
 
 from .. import _text
@@ -27,6 +28,11 @@ SELECT prefix, string_agg(job_id::text, ' ')
 FROM unnest(CAST({} AS text)::text[]) prefix, jobq._search(prefix)
 WHERE kind = 'unique_key' GROUP BY prefix
 """
+
+_HOLDS_SQL = (
+    "SELECT queue FROM jobq.queues"
+    " WHERE queue = {} AND on_retry = 'hold' AND group_concurrency IS NULL"
+)
 
 # Cancels delayed tasks. Celery still needs to store the revoked state, send signals and fail any
 # chord, so we enqueue a copy for a worker to receive immediately and discard.
@@ -77,11 +83,23 @@ def _key_prefix(task_id: object) -> str:
     return f"celery:{hashlib.sha256(str(task_id).encode()).hexdigest()[:32]}:"
 
 
+def _is_retry_in_group(headers: Mapping[str, Any]) -> bool:
+    """Whether the running task is calling retry() while its group waits for it."""
+    if headers.get(GROUP_HEADER) is None or not headers.get("retries") or not current_task:
+        return False
+    return bool(current_task.acks_late and current_task.request.id == headers.get("id"))
+
+
 def enqueue_task(
     queue: str, settings: QueueOptions, message: Message, priority: int
 ) -> QueryPlan[Any]:
     """Enqueues a task, creating its queue with `settings` if necessary."""
     headers = message["headers"]
+    if _is_retry_in_group(headers) and (yield _HOLDS_SQL, [queue]):
+        raise RuntimeError(
+            "cannot retry a task in a FIFO group, because the later tasks would overtake it. To"
+            f" allow that, call jobq.alter_queue('{queue}', on_retry => 'pass')"
+        )
     payloads = [to_payload(message)]
     options = {
         "name": headers["task"],

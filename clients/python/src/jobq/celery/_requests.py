@@ -10,9 +10,11 @@ import os
 import time
 from typing import Any
 
+import celery
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import signals
-from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated, TimeLimitExceeded
+from celery.app.task import Context
+from celery.exceptions import Ignore, Reject, Retry, TaskRevokedError, Terminated, TimeLimitExceeded
 from kombu.asynchronous import get_event_loop
 
 from .._job.error_text import format_headline
@@ -207,6 +209,12 @@ def _on_failure(delivery: Delivery, request: Any, info: Any, *args: Any, **kwarg
     elif not request.acknowledged and not isinstance(error, Terminated):  # not revoked
         delivery.task_outcome = Fail(failure_text(error, str(info.traceback)), retry=False)
         request.send_event = functools.partial(_send_event, delivery, request)
+        # A refused retry() raises Reject, after which Celery 5.6 would leave the task pending.
+        if isinstance(error, Reject) and not error.requeue and celery.VERSION < (5, 7):
+            context = Context(request.request_dict)
+            request.task.backend.mark_as_failure(
+                request.id, error, request=context, store_result=request.store_errors
+            )
     try:
         return type(request).on_failure(request, info, *args, **kwargs)
     finally:

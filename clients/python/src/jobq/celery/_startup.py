@@ -4,7 +4,7 @@ from typing import Any
 
 
 def require_ack_setting(sender: Any, **details: Any) -> None:
-    """Exits unless the application's tasks acknowledge late, or `task_acks_late` is set at all.
+    """Exits unless the application's tasks acknowledge late, or it sets `task_acks_late` itself.
 
     By default, Celery acknowledges a task when it starts, which completes its job. We raise
     SystemExit because Celery only logs other exceptions from a signal handler.
@@ -13,8 +13,11 @@ def require_ack_setting(sender: Any, **details: Any) -> None:
     with app.connection_for_read() as connection:
         if connection.get_transport_cls().driver_type != "jobq":
             return
-    # The setting's name may be in the old style, or have a namespace such as Django's.
-    if any(name.lower().endswith("acks_late") for name in app.conf.table(with_defaults=False)):
+    # The setting's name may be in the old style, or have a namespace such as Django's. A true value
+    # under a name that Celery ignores doesn't count.
+    settings = app.conf.table(with_defaults=False).items()
+    opts_out = any(name.lower().endswith("acks_late") and not value for name, value in settings)
+    if opts_out or app.conf.task_acks_late:
         return
     for name, task in sorted(app.tasks.items()):
         if not task.acks_late and not name.startswith("celery."):

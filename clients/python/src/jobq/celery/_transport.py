@@ -32,7 +32,6 @@ log = logging.getLogger("jobq")
 
 QUEUE_DEFAULTS: QueueOptions = {
     "max_attempts": 5,  # only requeued messages are retried
-    "on_dead": "skip",
     "keep_dead": "30 days",  # every task that raises an exception is a dead job
     # Messages can be large, because each task in a chain embeds all of the remaining tasks.
     "max_payload_bytes": 128 * 1024 * 1024,
@@ -105,7 +104,7 @@ class Transport(virtual.Transport):
     It accepts these `broker_transport_options`:
 
     - `queue_settings`: `jobq.create_queue` settings for new queues. The defaults are
-      `max_attempts=5`, `on_dead="skip"`, `keep_dead="30 days"` and payloads of up to 128 MB.
+      `max_attempts=5`, `keep_dead="30 days"` and payloads of up to 128 MB.
     - `low_priority_first`: whether priority 0 starts first, as with Redis. By default, higher
       numbers start first, as with RabbitMQ.
 

@@ -1,12 +1,14 @@
 """The backend: enqueues tasks on Django's connection, and reads their results."""
 
+import contextlib
 import copy
 import dataclasses
 import datetime
+import hashlib
 import re
 import warnings
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, Literal
 
 from django.apps import apps
 from django.conf import settings
@@ -23,13 +25,13 @@ from django.utils.json import normalize_json
 from django.utils.module_loading import import_string
 
 from .._checks import option_hint
-from .._client.enqueue import parse_job_id, send_jobs
+from .._client.enqueue import check_derived_key, parse_job_id, send_jobs
 from .._client.manage_jobs import JobInfo, get_job
 from .._db import drivers
 from .._db.json import pack, unpack
 from .._db.queue_settings import QueueOptions
 from .._db.value_check import to_jsonb
-from .._db.values import Key
+from .._db.values import Key, to_sql_param
 from .._job import middleware as _middleware
 from .._job.middleware import NewJob
 from .._job.run import DEFAULT_PRIORITY
@@ -39,6 +41,11 @@ from . import _stored
 
 QUEUE_DEFAULTS = {"max_attempts": 1}  # Django tasks aren't retried by default
 MIDDLEWARE_OPTIONS = ("around_job", "around_enqueue")
+KEY_OPTIONS = ("on_conflict", "unique_for")
+MAX_KEY_BYTES = 256
+
+# The limits of the tasks that this process has defined, by their paths.
+task_limits: dict[str, dict[str, Any]] = {}
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,8 +65,19 @@ class Task(base.Task):
     unique_key: Callable[..., Key | None] | None = None
     """Computes a deduplication key from the task's arguments.
 
-    While a task with this key is waiting or running, `enqueue` returns that task's result object.
+    The key is stored as `module_path:key`, so each task has its own keys. The task must also set
+    `on_conflict` or `unique_for`.
     """
+    on_conflict: Literal["keep", "replace", "error"] | None = None
+    """What `enqueue` does while the task is waiting or running with the same unique key.
+
+    - `"keep"` returns that task's result object. It may run without seeing your transaction.
+    - `"replace"` makes sure that the task runs after your commit, with the new arguments.
+      Transactions that enqueue the same key wait for each other.
+    - `"error"` fails with SQLSTATE 42710.
+    """
+    unique_for: Interval | None = None
+    """How long the unique key stays reserved after `enqueue`, even if the task finishes sooner."""
     atomic: bool = False
     """Whether the task's writes commit together with its completion, so that they happen exactly
     once.
@@ -90,6 +108,13 @@ def import_task(path: str | None) -> base.Task:
     if not isinstance(task, base.Task):
         raise SuspiciousOperation(f"{path} is not a task")
     return task
+
+
+def _unique_key(path: str, key: Key) -> str:
+    """Prefixes a key with its task's path, and hashes the result if that makes it too long."""
+    text = f"{path}:{to_sql_param('unique_key', key, 'text')}"
+    encoded = text.encode()
+    return text if len(encoded) <= MAX_KEY_BYTES else hashlib.sha256(encoded).hexdigest()
 
 
 def _to_datetime(value: datetime.datetime | str | None) -> datetime.datetime | None:
@@ -167,6 +192,14 @@ class Backend(BaseTaskBackend):
             key = getattr(task, name, None)
             if key is not None and not callable(key):
                 raise InvalidTask(f"{name} must be a function that takes the task's arguments.")
+        if getattr(task, "on_conflict", None) not in (None, "keep", "replace", "error"):
+            raise InvalidTask("on_conflict must be 'keep', 'replace' or 'error'.")
+        for name in KEY_OPTIONS:
+            if getattr(task, name, None) is not None and task.unique_key is None:
+                raise InvalidTask(f"{name} requires unique_key.")
+        limits = {name: getattr(task, name, None) for name in ("max_attempts", "timeout")}
+        if any(limits.values()):
+            task_limits.setdefault(task.module_path, limits)
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Enqueues the task in the current database transaction, and returns its `TaskResult`."""
@@ -187,12 +220,19 @@ class Backend(BaseTaskBackend):
         for name in ("group_key", "unique_key"):
             if key := getattr(task, name, None):
                 options[name] = key(*args, **kwargs)
+        if options.get("unique_key") is not None:
+            options["unique_key"] = _unique_key(task.module_path, options["unique_key"])
+            options |= {name: getattr(task, name) for name in KEY_OPTIONS}
+            check_derived_key(task.module_path, options)
         job = NewJob(task.module_path, task.queue_name, pack(call), headers)
         job_id: Any = drivers.run_plan(connections[self.database], self._send(job, options))
         # With a unique key, the ID may be an existing job's. An outbox returns a negative number.
+        result = None
         if options.get("unique_key") is not None and job_id > 0:
-            result = self.get_result(str(job_id))
-        else:
+            # A reserved key can outlive its job's place in the history.
+            with contextlib.suppress(TaskResultDoesNotExist):
+                result = self.get_result(str(job_id))
+        if result is None:
             result = TaskResult(
                 task=task,
                 id=str(job_id),

@@ -6,6 +6,7 @@ import copy
 import dataclasses
 import datetime
 import functools
+import importlib
 import inspect
 import json
 import logging
@@ -14,6 +15,7 @@ from collections.abc import Awaitable
 from typing import Any
 
 from asgiref.sync import async_to_sync
+from django.apps import apps
 from django.db import connections, transaction
 from django.tasks import TaskContext, signals
 from django.utils.json import normalize_json
@@ -34,7 +36,7 @@ from .._worker.claims import MAX_UNHANDLED_NAMES
 from .._worker.job_result import drop_result
 from ..errors import Discard, Snooze, raise_if_outcome, unwrap_exception_group
 from . import _stored
-from ._backend import Backend, import_task
+from ._backend import Backend, import_task, task_limits
 
 # Copied for each attempt, to avoid the signature inspection in Definition's constructor.
 _DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
@@ -52,6 +54,14 @@ def database_url(database: str) -> str:
     known = {option.keyword.decode() for option in Conninfo.get_defaults()}
     params = connections[database].get_connection_params()
     return make_conninfo(**{name: value for name, value in params.items() if name in known})
+
+
+def _import_task_modules() -> None:
+    """Imports each app's `tasks` module, so that the first claim already has its tasks' limits."""
+    for app in apps.get_app_configs():
+        # If the module exists and is broken, its jobs report that when they import it again.
+        with contextlib.suppress(Exception):
+            importlib.import_module(f"{app.name}.tasks")
 
 
 def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[Any]:
@@ -84,6 +94,8 @@ def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[
         with contextlib.suppress(Discard):
             _TaskAttempt(backend, run).on_finished(run)
 
+    _import_task_modules()
+    handler.task_options = task_limits
     handler.resolve = resolve
     handler.on_finished = on_finished
     handler.prefetches_job_info = True
