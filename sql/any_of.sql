@@ -97,3 +97,16 @@ SELECT jobq.signal(id('first'), 'no');
 SELECT take('q', wait => '30 s');
 SELECT any_of('first', 'decision', '{yes,no}');
 SELECT * FROM jobq.verify();
+
+-- A loop that resumes from its checkpoint skips the wait that woke it, which still gets the signal.
+SELECT jobq.create_queue('loop');
+SELECT jobq.enqueue('loop') AS job \gset
+SELECT token FROM jobq.dequeue('loop') \gset
+SELECT jobq.step(:job, :token, 'cursor', '1', 'replace');
+SELECT status FROM jobq.suspend(:job, :token, 'approved 1', any_of => '{approved}');
+SELECT jobq.signal(:job, 'approved', '"ada"');
+SELECT token FROM jobq.dequeue('loop') \gset
+SELECT jobq.step(:job, :token, 'cursor', '2', 'replace');
+SELECT status, payload FROM jobq.signals WHERE job_id = :job;
+SELECT status FROM jobq.suspend(:job, :token, 'approved 2', any_of => '{approved}');
+SELECT * FROM jobq.verify();

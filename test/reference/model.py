@@ -110,6 +110,7 @@ class Signal:
 @dataclass
 class Wait:
     deadline: float
+    any_of: list | None = None
     answer: tuple | None = None
 
 
@@ -159,6 +160,7 @@ class Job:
     waits: dict = field(default_factory=dict)
     signals: list = field(default_factory=list)
     wanted_signals: tuple = ()
+    suspended_in: str | None = None  # the name of the latest wait that suspended it
     awaited: set | None = None  # while suspended in await(), the unfinished jobs
     awaits: list = field(default_factory=list)  # the job_ids argument of each await() call
     parent: str | None = None  # set for a child job, even once its parent has forgotten it
@@ -970,6 +972,8 @@ class Model:
             return False
         elif job.steps[name] != result:
             job.crashes, job.last_wait = 0, None
+            if job.suspended_in in job.waits and job.waits[job.suspended_in].any_of:
+                self.deliver(job, job.suspended_in)  # rule 21
         job.steps[name] = result
         return True
 
@@ -1051,15 +1055,24 @@ class Model:
     def suspend(self, job_id, token, name, timeout=inf, any_of=None):
         """Returns a matching signal or a timeout, or else suspends the job (rule 21)."""
         job, lease = self.held(job_id, token, in_order=True)
-        wait, names = job.waits.setdefault(name, Wait(self.now + timeout)), any_of or [name]
-        for s in job.signals:
-            if not wait.answer and not s.read and s.name in names and s.at <= wait.deadline:
-                payload = {"name": s.name, "payload": s.payload} if any_of else s.payload
-                wait.answer, s.read = ("signal", payload), True
+        wait = job.waits.setdefault(name, Wait(self.now + timeout))
+        wait.any_of = any_of
+        self.deliver(job, name)
         if not wait.answer and wait.deadline <= self.now:
             wait.answer = "timeout", None
-        label = f'wait "{name}"'
-        return wait.answer or (self.put_aside(job, lease, label, wait.deadline, names), None)
+        if wait.answer:
+            return wait.answer
+        job.suspended_in = name
+        return self.put_aside(job, lease, f'wait "{name}"', wait.deadline, any_of or [name]), None
+
+    def deliver(self, job, name):
+        """Answers an open wait with the oldest matching signal, if there is one (rule 21)."""
+        wait = job.waits[name]
+        for s in job.signals:
+            matches = s.name in (wait.any_of or [name]) and s.at <= wait.deadline
+            if matches and not wait.answer and not s.read:
+                payload = {"name": s.name, "payload": s.payload} if wait.any_of else s.payload
+                wait.answer, s.read = ("signal", payload), True
 
     def await_(self, job_id, token, job_ids):
         """Returns the jobs' outcomes, or suspends until they finish (rules 13, 18 and 20)."""

@@ -251,20 +251,22 @@ read_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
 }
 
 /*
- * Find out what a job was waiting for when it was last suspended, and fill in *wait. Returns false
- * if there is no such wait, if the wait has ended, or if a matching signal has arrived.
+ * Fill in *wait with the wait that last suspended a job, and set *has_signal if a matching signal
+ * has arrived. Returns false if there is no such wait, or if it has ended.
  */
-bool
-signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
+static bool
+read_open_wait(Snapshot snapshot, int64 job_id, SignalWait *wait, bool *has_signal)
 {
 	StoreTable *step = store_open_read(TABLE_STEP);
-	bool open = false;
+	bool open;
 
 	*wait = (SignalWait) {.job_id = job_id};
 	if (find_inbox(step, snapshot, job_id) && !slot_attisnull(step->read_slot, Anum_step_wait))
 		wait->name = DatumGetTextPCopy(slot_value(step->read_slot, Anum_step_wait));
-	if (wait->name && read_wait(step, snapshot, wait) && wait->outcome == SIGNAL_WAITING &&
-		!slot_attisnull(step->read_slot, Anum_step_names))
+	open = wait->name && read_wait(step, snapshot, wait) && wait->outcome == SIGNAL_WAITING &&
+		   !slot_attisnull(step->read_slot, Anum_step_names);
+	*has_signal = false;
+	if (open)
 	{
 		StoreScan scan;
 
@@ -272,11 +274,23 @@ signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
 						  TEXTOID, -1, false, TYPALIGN_INT, &wait->signal_names, NULL,
 						  &wait->nsignal_names);
 		store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_SIGNAL);
-		open = !find_unread_signal(&scan, wait);
+		*has_signal = find_unread_signal(&scan, wait);
 		store_scan_end(&scan);
 	}
 	store_close(step);
 	return open;
+}
+
+/*
+ * Find out what a job was waiting for when it was last suspended, and fill in *wait. Returns false
+ * if there is no such wait, if the wait has ended, or if a matching signal has arrived.
+ */
+bool
+signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
+{
+	bool has_signal;
+
+	return read_open_wait(snapshot, job_id, wait, &has_signal) && !has_signal;
 }
 
 /* Update a step row. If it is gone, the job must have finished, so raise JQ001. */
@@ -394,6 +408,29 @@ signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inb
 	}
 	store_release_snapshot(snapshot);
 	store_close(step);
+}
+
+/*
+ * Give the wait that last suspended a job its signal, if that has arrived. The caller has locked
+ * the job, and changed its checkpoint. A loop that resumes from a checkpoint never repeats that wait,
+ * so its next one would otherwise count the same signal again.
+ *
+ * Only waits with any_of share a signal name. We skip a wait for just its own name, for which we
+ * can't tell which form of result a replay would expect.
+ */
+void
+signal_answer_last_wait(int32 queue_id, int64 job_id, int64 token)
+{
+	Snapshot snapshot = store_get_snapshot();
+	SignalWait wait;
+	bool has_signal;
+
+	(void) read_open_wait(snapshot, job_id, &wait, &has_signal);
+	store_release_snapshot(snapshot);
+	wait.any_of = has_signal && (wait.nsignal_names > 1 ||
+								 !text_equals(DatumGetTextPP(wait.signal_names[0]), wait.name));
+	if (wait.any_of)
+		signal_register_wait(queue_id, token, &wait, false);
 }
 
 /*

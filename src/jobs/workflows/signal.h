@@ -40,6 +40,7 @@ extern bool signal_matches_wait(const SignalWait *wait, const text *name, Timest
 extern bool signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait);
 extern SignalOutcome signal_peek_outcome(SignalWait *wait);
 extern void signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox);
+extern void signal_answer_last_wait(int32 queue_id, int64 job_id, int64 token);
 extern void signals_end_round(int64 job_id);
 extern void signals_report_unread(const QueueInfo *queue, int64 job_id, int32 attempt,
 								  RetainedStepData *retained);
