@@ -106,5 +106,6 @@ SELECT count(jobq.enqueue('kept')), jobq.enqueue('brief') > 0 AS brief FROM gene
 SELECT count(jobq.fail(job_id, token)) FROM generate_series(1, 2) n, jobq.dequeue_any('{kept,brief}', 998 + n);
 SELECT jobq.test_clock('50 years') > now();
 CALL becomes_true($$SELECT dead = 0 FROM jobq.queues WHERE queue = 'brief'$$);
-SELECT keep_dead, jobq.redrive('kept', ARRAY(SELECT job_id FROM jobq.dead_letters)) FROM jobq.queues WHERE queue = 'kept';
+SELECT keep_dead, jobq.redrive('kept', ARRAY(SELECT job_id FROM jobq.dead_letters))
+	FROM jobq.queues WHERE queue = 'kept';
 SELECT * FROM jobq.verify();

@@ -16,7 +16,8 @@ CREATE VIEW limits AS
 		(SELECT string_agg(substring(e.message FROM 'the (\w+''s (?:limit|timeout))'), ', ')
 			FROM jobq.explain_job(j.job_id) e) AS explained
 	FROM jobq.jobs j, jobq.job(j.job_id) f ORDER BY j.job_id;
-\set handlers '{"mail": {"once": {"max_attempts": 1, "timeout": "5 min"}, "plain": {}, "many": {"max_attempts": 50}}, "ma*": {"*": {"max_attempts": 7}}, "mail_*": {"once": {"max_attempts": 8}}}'
+SELECT '{"mail": {"once": {"max_attempts": 1, "timeout": "5 min"}, "plain": {}, "many": {"max_attempts": 50}},
+	"ma*": {"*": {"max_attempts": 7}}, "mail_*": {"once": {"max_attempts": 8}}}' AS handlers \gset
 
 -- The job's own value wins, then its handler's, then its queue's. Different limits split a lease.
 SELECT count(jobq.enqueue('mail', name => n)) FROM unnest('{once,once,plain,many,other}'::text[]) n;

@@ -9,8 +9,8 @@ SELECT jobq.create_queue('q', max_payload_bytes => 500),
 SELECT jobq.enqueue('q') AS job \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.log(:job, :token, '["working"]');
-SELECT jobq.signal(:job, name, to_jsonb(payload)) FROM (VALUES ('read', 'a'), ('item', 'milk'), ('big', repeat('x', 250)),
-	('bare', NULL), ('item', repeat('x', 300))) v (name, payload);
+SELECT jobq.signal(:job, name, to_jsonb(payload)) FROM (VALUES ('read', 'a'), ('item', 'milk'),
+	('big', repeat('x', 250)), ('bare', NULL), ('item', repeat('x', 300))) v (name, payload);
 SELECT status FROM jobq.suspend(:job, :token, 'read');
 SELECT jobq.complete(:job, :token);
 SELECT line_no, attempt, regexp_replace(line::text, 'x{2,}', 'xxx') AS line FROM jobq.job_log(:job);

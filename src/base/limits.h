@@ -44,8 +44,8 @@
 #define JOBQ_MAX_SUSPECTS 32      /* maximum suspects per worker */
 
 /*
- * A job that has been dead for longer is retried only by its ID, because its work may be long out of
- * date. jobq_internal.error_page() has the same limit.
+ * A job that has been dead for longer is retried only by its ID, because its work may be long out
+ * of date. jobq_internal.error_page() has the same limit.
  */
 #define JOBQ_BULK_RETRY_DAYS 30
 #define JOBQ_BULK_RETRY_USECS (JOBQ_BULK_RETRY_DAYS * USECS_PER_DAY)

@@ -29,7 +29,9 @@ attempts_allowed(const QueueInfo *queue, TupleTableSlot *job)
 	return limit > 0 ? limit : queue->max_attempts;
 }
 
-/* Return whose attempt limit a live or dead job has, given its two columns, for use in a message. */
+/*
+ * Return whose attempt limit a live or dead job has, given its two columns, for use in a message.
+ */
 static inline const char *
 attempts_source(TupleTableSlot *row, int job_column, int handler_column)
 {

@@ -35,8 +35,8 @@
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
-#include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
+#include "jobs/workflows/unread_signals.h"
 #include "store/ids_and_tokens.h"
 #include "store/store_failure.h"
 #include "store/store_group.h"
@@ -331,7 +331,7 @@ transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 	steps = steps_remove(queue, job_id, attempt->token, current_attempt_number(attempt),
 						 queue->keep_completed != 0 ? STEPS_KEEP_TIMES : STEPS_DISCARD);
 	if (steps.unread_signals != NIL && outcome == OUTCOME_COMPLETED)
-		signals_report_unread(queue, job_id, attempt->number, &steps);
+		unread_signals_report(queue, job_id, attempt->number, &steps);
 	if (queue->keep_completed != 0)
 	{
 		TupleTableSlot *history = begin_history_row(tables, queue, job, outcome, attempt, &steps);
@@ -411,7 +411,7 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 	if (!slot_attisnull(dead, Anum_dead_letter_log))
 		steps.log = DatumGetJsonbP(slot_value(dead, Anum_dead_letter_log));
 	if (steps.unread_signals != NIL)
-		signals_report_unread(queue, job_id, attempt->number, &steps);
+		unread_signals_report(queue, job_id, attempt->number, &steps);
 	if (queue->keep_completed != 0)
 	{
 		TupleTableSlot *history =

@@ -43,12 +43,6 @@
 
 #define NUM_REASON_COLUMNS 5
 
-/* The dead job that blocks the group with this key in queue $2, or NULL. */
-#define BLOCKING_JOB_SQL(key)                                                  \
-	"(SELECT b.dead_job FROM jobq_internal.blocked_group b WHERE b.group_id =" \
-	" (SELECT max(g.id) FROM jobq_internal.job_group g"                        \
-	" WHERE g.queue_id = $2 AND g.group_key = " key "))"
-
 /*
  * Fixes that are safe to run unattended, because they only unblock jobs that were meant to run
  * anyway. All other fixes need a human decision, so we emit them commented out, which makes \gexec
@@ -322,19 +316,22 @@ static const char *
 get_redrive_warning(const char *function, Datum arguments)
 {
 	static SpiStatement query = {
-		.sql = "SELECT count(*) FILTER (WHERE d.group_key IS NOT NULL AND d.id IS DISTINCT FROM " BLOCKING_JOB_SQL(
-			"d.group_key") "),"
-						   " count(*) FILTER (WHERE d.reason = 'rejected'), count(*) FILTER (WHERE d.died < $3)"
-						   " FROM (SELECT d.* FROM (SELECT jsonb_array_elements_text($1 -> 'job_ids')::bigint"
-						   " UNION ALL SELECT " BLOCKING_JOB_SQL(
-							   "($1 ->> 'group_key')") ") i (id)"
-													   " CROSS JOIN LATERAL (SELECT d.id, d.group_key, d.reason, d.died"
-													   " FROM jobq_internal.dead_letter d WHERE d.id = i.id OFFSET 0) d"
-													   " UNION ALL (SELECT d.id, d.group_key, d.reason, d.died"
-													   " FROM jobq_internal.dead_letter d"
-													   " WHERE $1 ? 'error_kind' AND d.queue_id = $2 AND d.died >= $3"
-													   " AND jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE \"C\""
-													   " = $1 ->> 'error_kind' ORDER BY d.died, d.id LIMIT 1000)) d",
+		.sql = "WITH blocked AS NOT MATERIALIZED (SELECT g.group_key, b.dead_job"
+			   " FROM jobq_internal.job_group g JOIN jobq_internal.blocked_group b"
+			   " ON b.group_id = g.id WHERE g.queue_id = $2)"
+			   " SELECT count(*) FILTER (WHERE d.group_key IS NOT NULL AND d.id IS DISTINCT FROM"
+			   " (SELECT max(b.dead_job) FROM blocked b WHERE b.group_key = d.group_key)),"
+			   " count(*) FILTER (WHERE d.reason = 'rejected'), count(*) FILTER (WHERE d.died < $3)"
+			   " FROM (SELECT d.* FROM (SELECT jsonb_array_elements_text($1 -> 'job_ids')::bigint"
+			   " UNION ALL SELECT dead_job FROM blocked"
+			   " WHERE group_key = $1 ->> 'group_key') i (id)"
+			   " CROSS JOIN LATERAL (SELECT d.id, d.group_key, d.reason, d.died"
+			   " FROM jobq_internal.dead_letter d WHERE d.id = i.id OFFSET 0) d"
+			   " UNION ALL (SELECT d.id, d.group_key, d.reason, d.died"
+			   " FROM jobq_internal.dead_letter d"
+			   " WHERE $1 ? 'error_kind' AND d.queue_id = $2 AND d.died >= $3"
+			   " AND jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE \"C\""
+			   " = $1 ->> 'error_kind' ORDER BY d.died, d.id LIMIT 1000)) d",
 		.expected = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {JSONBOID, INT4OID, TIMESTAMPTZOID}};

@@ -360,7 +360,8 @@ WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
 			ORDER BY d.kind
 			LIMIT 1) e,
 		LATERAL (SELECT count(*) AS jobs, min(d.died),
-				count(*) FILTER (WHERE d.outdated OR d.died < (SELECT jobq.clock() - interval '720 h'))
+				count(*) FILTER (WHERE d.outdated
+					OR d.died < (SELECT jobq.clock() - interval '720 h'))
 			FROM (SELECT d.died, d.outdated
 				FROM jobq_internal.dead_letter_kind d
 				WHERE d.queue_id = of_queue AND d.kind = e.kind

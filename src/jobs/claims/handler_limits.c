@@ -7,9 +7,9 @@
  * register them with. The server has to apply the limits: a worker could neither raise the queue's,
  * nor keep a one-attempt job from repeating after a crash.
  *
- * The limits are stored in the lease. Writing them to the job at the claim would nearly double the WAL
- * per job, and let an old worker's prefetch decide them. The attempt limit reaches the job row only if
- * a run ends without completing; see store_job_mark_left_lease().
+ * The limits are stored in the lease. Writing them to the job at the claim would nearly double the
+ * WAL per job, and let an old worker's prefetch decide them. The attempt limit reaches the job row
+ * only if a run ends without completing; see store_job_mark_left_lease().
  *
  *-------------------------------------------------------------------------
  */
@@ -68,8 +68,8 @@ next_field(JsonbIterator **it, JsonbValue *key, JsonbValue *value)
 }
 
 /*
- * Parse the "handlers" argument of _dequeue_any(). The result is valid until the next call. A worker
- * always sends the same text, so we cache the last one.
+ * Parse the "handlers" argument of _dequeue_any(). The result is valid until the next call. A
+ * worker always sends the same text, so we cache the last one.
  */
 HandlerList *
 handler_list_parse(const text *json)

@@ -191,8 +191,8 @@ backlog_job_limits(GroupClaimState *claim, Snapshot snapshot, BacklogRow *row)
  *
  * Unless we are an executor, two more rules apply. First, a suspect job gets a lease to itself, and
  * is claimed only if the worker's quota allows. We check the job rather than the ticket's lane,
- * because the group's first job may have changed. Second, we stop if a job's LeaseLimits differ from
- * those of the other jobs in the lease.
+ * because the group's first job may have changed. Second, we stop if a job's LeaseLimits differ
+ * from those of the other jobs in the lease.
  */
 int
 group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ticket *jobs)

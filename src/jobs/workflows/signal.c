@@ -36,7 +36,6 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/errcodes.h"
-#include "base/json_size.h"
 #include "base/jsonb_push.h"
 #include "base/limits.h"
 #include "base/minmax.h"
@@ -45,7 +44,6 @@
 #include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
 #include "store/store_entry_scan.h"
-#include "store/store_log.h"
 #include "store/store_step.h"
 
 /*
@@ -412,8 +410,8 @@ signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inb
 
 /*
  * Give the wait that last suspended a job its signal, if that has arrived. The caller has locked
- * the job, and changed its checkpoint. A loop that resumes from a checkpoint never repeats that wait,
- * so its next one would otherwise count the same signal again.
+ * the job, and changed its checkpoint. A loop that resumes from a checkpoint never repeats that
+ * wait, so its next one would otherwise count the same signal again.
  *
  * Only waits with any_of share a signal name. We skip a wait for just its own name, for which we
  * can't tell which form of result a replay would expect.
@@ -521,46 +519,6 @@ signals_end_round(int64 job_id)
 	store_release_snapshot(snapshot);
 	store_close(step);
 	store_step_delete(job_id, STEP_KIND_WAIT);
-}
-
-/*
- * Warn that a job has completed with unread signals, and add them to retained->log. Their payloads
- * stay out of the server log, from which they could not be erased.
- */
-void
-signals_report_unread(const QueueInfo *queue, int64 job_id, int32 attempt,
-					  RetainedStepData *retained)
-{
-	int n = list_length(retained->unread_signals);
-	int64 bytes_left = queue->keep_payload ? queue->max_payload_bytes : 0;
-	JsonbInState lines = {0};
-	StringInfoData names;
-	ListCell *cell;
-
-	initStringInfo(&names);
-	jsonb_push(&lines, WJB_BEGIN_ARRAY);
-	foreach (cell, retained->unread_signals)
-	{
-		const UnreadSignal *signal = lfirst(cell);
-		const char *quoted = psprintf("\"%s\"", signal->name);
-
-		if (!strstr(names.data, quoted))
-			appendStringInfo(&names, "%s%s", names.len > 0 ? ", " : "", quoted);
-		jsonb_push(&lines, WJB_BEGIN_OBJECT);
-		jsonb_push_string(&lines, "unread_signal", signal->name);
-		if (signal->payload && bytes_left > 0 &&
-			(bytes_left -= json_datum_size(signal->payload)) >= 0)
-			jsonb_push_json(&lines, "payload", DatumGetJsonbP(signal->payload));
-		jsonb_push(&lines, WJB_END_OBJECT);
-	}
-	retained->log = store_log_extend(retained->log, attempt,
-									 jsonb_push_finish(&lines, WJB_END_ARRAY), clock_now());
-	ereport(WARNING,
-			(errmsg_plural("job %lld in queue \"%s\" completed with %d unread signal: %s",
-						   "job %lld in queue \"%s\" completed with %d unread signals: %s", n,
-						   (long long) job_id, queue->name, n, names.data),
-			 errhint("A workflow that must read every signal should continue as new instead of "
-					 "completing.")));
 }
 
 /*

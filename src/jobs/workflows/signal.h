@@ -7,7 +7,6 @@
 #include "utils/snapshot.h"
 
 #include "cache/queue_cache.h"
-#include "store/store_step.h"
 
 /* Outcome of a wait. The letters are stored in the table; SIGNAL_WAITING is stored as null. */
 typedef enum SignalOutcome
@@ -42,8 +41,6 @@ extern SignalOutcome signal_peek_outcome(SignalWait *wait);
 extern void signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox);
 extern void signal_answer_last_wait(int32 queue_id, int64 job_id, int64 token);
 extern void signals_end_round(int64 job_id);
-extern void signals_report_unread(const QueueInfo *queue, int64 job_id, int32 attempt,
-								  RetainedStepData *retained);
 extern void signals_redrive(QueueInfo *queue, int64 job_id, bool reset_waits);
 
 #endif

@@ -118,7 +118,7 @@ above the lease''s token.
 - crashes, holder: For a suspected poison job, which is leased alone, its crash count and a hash of
   the worker name and role.
 - claim_id: The ID that a client library passed to _dequeue_any(), for _undo_claim().
-- handler_attempts: The max_attempts of the jobs'' handler. NULL if it has none or they have their own.
+- handler_attempts: The max_attempts of the jobs'' handler, unless they have their own.
 - handler_timeout: The deadline comes from the handler''s timeout. NULL means false.';
 
 CREATE OR REPLACE VIEW jobq_internal.live_lease AS SELECT * FROM jobq_internal.lease WHERE token > 0;
@@ -267,7 +267,7 @@ COMMENT ON FUNCTION jobq._dequeue_any IS
 - group_batch_each: Overrides group_batch for each element of queues, unless NULL.
 - claim_id: A random, nonzero number for _undo_claim() and _interrupt_wait(), or NULL. With an ID,
   the wait times out before statement_timeout or transaction_timeout can end it.
-- handlers: All of the worker''s handlers and their limits, or NULL if none has a limit. For example,
+- handlers: All of the worker''s handlers and their limits, or NULL if none has a limit, as in
   `{"mail": {"send": {"max_attempts": 1, "timeout": "5 s"}}, "tenant-*": {"*": {}}}`.
 
 Returns NULL if there are no jobs, and otherwise a JSON array. Its first element is the time in
@@ -1059,7 +1059,8 @@ WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
 			ORDER BY d.kind
 			LIMIT 1) e,
 		LATERAL (SELECT count(*) AS jobs, min(d.died),
-				count(*) FILTER (WHERE d.outdated OR d.died < (SELECT jobq.clock() - interval '720 h'))
+				count(*) FILTER (WHERE d.outdated
+					OR d.died < (SELECT jobq.clock() - interval '720 h'))
 			FROM (SELECT d.died, d.outdated
 				FROM jobq_internal.dead_letter_kind d
 				WHERE d.queue_id = of_queue AND d.kind = e.kind

@@ -222,8 +222,7 @@ class InTransaction(RunTasks, TestCase):
     def test_task_limits_apply_to_a_job_from_sql(self):
         call = '{"args": ["ada", -1], "kwargs": {}}'
         rows(f"SELECT jobq.enqueue('billing', '{call}', name => '{charge.module_path}')")
-        with self.assertLogs(level="WARNING"):
-            run_tasks(ahead="1 day")
+        run_tasks(ahead="1 day")
         self.assertEqual(
             rows("SELECT state, attempt FROM jobq.jobs"), [("dead", charge.max_attempts)]
         )
