@@ -21,7 +21,7 @@ Arguments:
   not both. A time in the past means now.
 - expires_in: TTL, 1 ms to 100 years. The job expires if it is still waiting after this long, or
   is marked dead if it has saved a step. Must be longer than `delay`.
-- max_attempts, timeout: Override the queue''s settings for this job.
+- max_attempts, timeout: Override the handler''s and the queue''s settings for this job.
 - cost: How much each attempt counts against rate limits, 0 or greater. Default: 1.
 - headers: JSON object of metadata, delivered with the payload.
 - group_key: Puts the job in a group, 1 to 256 bytes. Jobs in a FIFO group run one at a time, in
@@ -33,8 +33,9 @@ Arguments:
 - unique_for: Keeps the unique key reserved for this long after enqueueing, 1 ms to 100 years.
 - on_conflict: What to do if the unique key is taken. `keep` returns the existing job''s ID, `skip`
   returns NULL, and `error` raises 42710. `replace` updates the existing job''s content and start
-  time, provided it is waiting and has not begun a workflow. Otherwise, `replace` adds a new job and
-  the old job never starts again.
+  time, provided it is waiting and has never been dequeued. Otherwise, `replace` adds a new job and
+  the old job never starts again. With `keep` and `skip`, the existing job may run without seeing
+  your transaction.
 - max_delay: Limits debouncing with `replace`, 0 to 100 years. The job is due at most this long
   after it was first enqueued, however often it is postponed, unless it is waiting for a unique_for
   period to pass.

@@ -324,8 +324,9 @@ started, waiting for dependencies), `active`, `completed`, `cancelled`, `expired
 COMMENT ON COLUMN jobq.jobs.attempt IS
 'Attempts so far, including the current attempt but excluding released attempts.';
 COMMENT ON COLUMN jobq.jobs.max_attempts IS
-'The attempt number at which a failure marks the job dead. This is the job''s or queue''s
-max_attempts, plus any attempts that crashed or preceded the latest new workflow step.';
+'The attempt number at which a failure marks the job dead. This is the max_attempts of the job, its
+handler or its queue, plus any attempts that crashed or preceded the latest new workflow step. The
+handler''s is known only once a worker has claimed the job.';
 COMMENT ON COLUMN jobq.jobs.round IS
 'Starts at 1, and increases with each continue_as_new(). Attempts, failures and steps are those of
 the current round.';

@@ -116,7 +116,9 @@ CREATE FUNCTION jobq.alter_queue(queue text, max_attempts int DEFAULT NULL,
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
 COMMENT ON FUNCTION jobq.alter_queue IS
 'Changes a queue''s settings, including for jobs already in the queue. See create_queue() for the
-settings and errors. NULL leaves a setting unchanged; to restore its default, list it in `reset`.';
+settings and errors. NULL leaves a setting unchanged; to restore its default, list it in `reset`.
+
+max_attempts and timeout apply only to jobs for which neither the job nor its handler sets one.';
 
 CREATE FUNCTION jobq.rename_queue(queue text, new_name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rename_queue';

@@ -71,7 +71,9 @@ deduplicate it.
 
 Result:
 - woken: The job was waiting for this signal and will resume.
-- kept: The signal is saved until the job waits for it.
+- kept: The signal is saved until the job waits for it. If the job completes first, that call raises
+  a warning, and adds `{"unread_signal": NAME, "payload": ...}` to the job log. The payload is left
+  out unless the queue keeps payloads.
 - duplicate: The job already received a signal with this name and unique_key, whether or not it has
   read it. Of the signals that earlier rounds have read, the last 1,000 with a key count.
 - not_found: No unfinished or dead job has this ID, or you have no privilege on its queue.

@@ -161,6 +161,12 @@ COMMENT ON TABLE jobq_internal.job_command IS
 warnings counts the WARNINGs of the latest attempt, and warning is the first. At check_at, the
 scheduler deletes the row if its job is gone.';
 
+COMMENT ON FUNCTION jobq.alter_queue IS
+'Changes a queue''s settings, including for jobs already in the queue. See create_queue() for the
+settings and errors. NULL leaves a setting unchanged; to restore its default, list it in `reset`.
+
+max_attempts and timeout apply only to jobs for which neither the job nor its handler sets one.';
+
 CREATE OR REPLACE VIEW jobq.queues WITH (security_barrier) AS
 SELECT q.name AS queue,
 	q.paused,
@@ -243,6 +249,59 @@ had already issued.
 Errors: 42501 unless you are a superuser or the database owner; 55000 if the dump''s queues were not
 restored, some jobs could never run because a table was left out of the copy, or a subscription is
 still writing to jobq''s tables.';
+
+COMMENT ON FUNCTION jobq.enqueue IS
+'Adds a job to a queue and returns its job ID. Workers see the job once your transaction commits.
+
+Arguments:
+- payload: Any JSON value, up to the queue''s max_payload_bytes and 1,000 levels deep. Must not be
+  NULL.
+- name: Job type, used to select a handler and shown in views, 1 to 256 bytes.
+- priority: Lower numbers start first, -32768 to 32767. Default: 1000.
+- delay, run_at: Earliest start, as either an interval from now (0 to 100 years) or a timestamp, but
+  not both. A time in the past means now.
+- expires_in: TTL, 1 ms to 100 years. The job expires if it is still waiting after this long, or
+  is marked dead if it has saved a step. Must be longer than `delay`.
+- max_attempts, timeout: Override the handler''s and the queue''s settings for this job.
+- cost: How much each attempt counts against rate limits, 0 or greater. Default: 1.
+- headers: JSON object of metadata, delivered with the payload.
+- group_key: Puts the job in a group, 1 to 256 bytes. Jobs in a FIFO group run one at a time, in
+  commit order. Default: no group.
+- group_lease: Duration of a group lease that starts with this job, 1 ms to 30 days. Default: the
+  group''s or queue''s setting.
+- unique_key: Key for deduplication, 1 to 256 bytes. Only one job in the queue can have the key at a
+  time.
+- unique_for: Keeps the unique key reserved for this long after enqueueing, 1 ms to 100 years.
+- on_conflict: What to do if the unique key is taken. `keep` returns the existing job''s ID, `skip`
+  returns NULL, and `error` raises 42710. `replace` updates the existing job''s content and start
+  time, provided it is waiting and has never been dequeued. Otherwise, `replace` adds a new job and
+  the old job never starts again. With `keep` and `skip`, the existing job may run without seeing
+  your transaction.
+- max_delay: Limits debouncing with `replace`, 0 to 100 years. The job is due at most this long
+  after it was first enqueued, however often it is postponed, unless it is waiting for a unique_for
+  period to pass.
+- after: Up to 1,000,000 job IDs. The job stays `pending` until all these dependencies complete.
+- after_dead: What to do if a dependency finishes without completing. `wait` leaves the job pending,
+  `cancel` cancels it, and `run` treats the dependency as completed.
+- batch: ID of a batch to add the job to, from open_batch().
+
+If another transaction has locked the unique key, the call waits for that transaction.
+
+Errors:
+- JQ004 if the payload or headers are too large.
+- 42710 if the unique key is taken and on_conflict is `error`. With `batch`, `keep` also raises this
+  error if the existing job is not in the batch.
+- 42704 if the batch does not exist, if a dependency has left the history and after_dead is not
+  `run`, or if another transaction enqueued a dependency and has not committed.
+- 42501 if you have no privilege on a dependency''s queue.
+- 22023 if `after` contains an ID that was never issued, if a member would depend on its own batch,
+  or if the job would expire before it starts.
+- 22023 if the unique key belongs to a job with another name, whatever on_conflict is.
+- 22023 if you combine `replace` with `after` or `batch`, or use `replace`, `skip` or unique_for
+  without a unique key.
+- 22004 if `after` contains NULL.
+- 55000 if the batch no longer accepts members. COMMIT can raise this error too.
+- 0A000 may be raised by PREPARE TRANSACTION if you used group_key, `after` or `batch`.';
 
 COMMENT ON COLUMN jobq.delivery.steps IS
 'Results that earlier attempts saved with step(), keyed by step name. An empty object if there are
@@ -444,6 +503,11 @@ FROM (
 		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 ) u;
 
+COMMENT ON COLUMN jobq.jobs.max_attempts IS
+'The attempt number at which a failure marks the job dead. This is the max_attempts of the job, its
+handler or its queue, plus any attempts that crashed or preceded the latest new workflow step. The
+handler''s is known only once a worker has claimed the job.';
+
 CREATE OR REPLACE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
@@ -465,6 +529,30 @@ FROM jobq_internal.member m
 		WHERE o.job_id = m.job_id AND j.queue_id IS NULL AND m.unknown IS NULL
 		ORDER BY o.state = 'c' DESC, o.result IS NULL, o.ended DESC, o.error IS NULL
 		LIMIT 1) o ON true;
+
+COMMENT ON FUNCTION jobq.signal IS
+'Sends a signal to a job. Each signal resolves one suspend() wait. If the call might be repeated,
+for example by a webhook or after a lost connection, pass a unique_key (1 to 256 bytes) to
+deduplicate it.
+
+Result:
+- woken: The job was waiting for this signal and will resume.
+- kept: The signal is saved until the job waits for it. If the job completes first, that call raises
+  a warning, and adds `{"unread_signal": NAME, "payload": ...}` to the job log. The payload is left
+  out unless the queue keeps payloads.
+- duplicate: The job already received a signal with this name and unique_key, whether or not it has
+  read it. Of the signals that earlier rounds have read, the last 1,000 with a key count.
+- not_found: No unfinished or dead job has this ID, or you have no privilege on its queue.
+
+As with cancel(), you need `manage` on the queue or must be the role that enqueued the job. If you
+know only the job''s unique key, use find_job().
+
+Signals are transactional. Until you commit or roll back, other signals and new waits for the same
+job are blocked.
+
+Errors: 42501 if your privileges on the queue are not enough; JQ003 beyond 1,000 signals; JQ004 if
+`payload` is too large; 40001 above READ COMMITTED if another transaction signals or suspends the
+job concurrently.';
 
 CREATE OR REPLACE FUNCTION jobq_internal.timeline_rows(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
