@@ -89,15 +89,25 @@ func (j *Job) recordCheckpointReader() {
 // checkWaitReplay rejects the replay of a finished wait by code that has resumed from a checkpoint
 // and moved on. That code probably means a new wait, and must not get the old one's signal. A step
 // that doesn't enclose the wait may read the checkpoint, because replays skip that step.
-func (j *Job) checkWaitReplay(ctx context.Context, used *usedNames, wait string) error {
+func (j *Job) checkWaitReplay(ctx context.Context, wait string) error {
+	if !j.hasMovedOn(ctx) {
+		return nil
+	}
+	return j.refuseReplay(wait)
+}
+
+func (j *Job) hasMovedOn(ctx context.Context) bool {
+	used := j.usedNames()
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
 	scope := j.scope(ctx)
 	enclosesWait := func(reader *stepScope) bool { return reader == nil || scope.isInside(reader) }
-	if !used.checkpointMoved || !slices.ContainsFunc(used.readers, enclosesWait) {
-		return nil
-	}
+	return used.checkpointMoved && slices.ContainsFunc(used.readers, enclosesWait)
+}
+
+func (j *Job) refuseReplay(wait string) error {
 	return j.failFatally(fmt.Errorf("jobq: wait %q already finished in an earlier run, and the "+
-		"checkpoint has changed since. If this is a new wait, put the cursor in its name. If it "+
-		"follows a loop that saves checkpoints, put that loop inside a step", wait))
+		"checkpoint has changed since. If this is a new wait, put the cursor in its name and in "+
+		"the names of the loop's steps. If it follows a loop that saves checkpoints, put that "+
+		"loop inside a step", wait))
 }

@@ -123,7 +123,13 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 	}
 	step = childrenPrefix + name
 	children, err := job.childOutcomes(ctx, step, child.name,
-		func() error { return job.useName(job.usedNames(), name) },
+		func() error {
+			err := job.useName(job.usedNames(), name)
+			if _, spawned := job.store.findStep(step); spawned && err == nil {
+				return job.checkWaitReplay(ctx, name)
+			}
+			return err
+		},
 		func() ([]Child, error) {
 			if _, spawned := job.store.findStep(step); spawned {
 				return job.store.awaitChildren(step, child.queue)
@@ -160,6 +166,7 @@ func (c Child) decodeResult(target any) error {
 type ChildHandle[R any] struct {
 	job               *Job
 	step, name, queue string
+	isStale           bool                          // Start was replayed after the checkpoint had moved on
 	finished          atomic.Pointer[finishedChild] // nil until Result has seen the child finish
 }
 
@@ -183,6 +190,7 @@ func Start[R, T any](ctx context.Context, job *Job, step string, child Definitio
 		}
 		handle.step = childrenPrefix + name
 		if _, spawned := job.store.findStep(handle.step); spawned {
+			handle.isStale = job.hasMovedOn(ctx)
 			return nil
 		}
 		tx := job.tx.Load()
@@ -211,7 +219,12 @@ func (h *ChildHandle[R]) Result(ctx context.Context) (result R, err error) {
 			return result, err
 		}
 		children, err := h.job.childOutcomes(ctx, h.step, h.name,
-			func() error { return nil },
+			func() error {
+				if h.isStale {
+					return h.job.refuseReplay(strings.TrimPrefix(h.step, childrenPrefix))
+				}
+				return nil
+			},
 			func() ([]Child, error) { return h.job.store.awaitChildren(h.step, h.queue) })
 		if children == nil {
 			return result, err

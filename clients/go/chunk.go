@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -141,6 +142,15 @@ func (s serverStore) joinChunk(payload any) (outcome any, hasChunk bool) {
 	})
 	<-m.chunk.handlerDone
 	return m.outcome, true
+}
+
+func (s serverStore) siblings() (jobs []*lifecycle) {
+	if m := s.run.member; m != nil {
+		for _, job := range slices.Concat(m.chunk.leases...) {
+			jobs = append(jobs, &job.lifecycle)
+		}
+	}
+	return jobs
 }
 
 // mustRunAlone reports whether the job needs a chunk to itself, which is the case on its third

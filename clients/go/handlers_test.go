@@ -99,3 +99,34 @@ func TestHandoverInAChunkCostsNoJobAnAttempt(t *testing.T) {
 	equal(t, "released jobs", value(t, `SELECT count(*) FROM jobq.jobs
 		WHERE queue = $1 AND state = 'ready' AND attempt = 0`, name), 3)
 }
+
+func TestHandoverInAChunkWaitsForTheOtherJobsSteps(t *testing.T) {
+	name := queue(t, "")
+	kind := jobq.Define[int]("post", name)
+	w := worker(t, jobq.Queues{name: 1})
+	jobq.HandleMany(w, kind, 2, time.Minute,
+		func(ctx context.Context, _ []int, jobs []*jobq.Job) ([]any, error) {
+			handedOver := make(chan error, 1)
+			_, err := jobq.Step(ctx, jobs[1], "slow", func(context.Context) (any, error) {
+				w.Stop()
+				go func() {
+					_, err := jobq.Step(ctx, jobs[0], "post",
+						func(context.Context) (any, error) { return nil, nil }, jobq.MaxAttempts(1))
+					handedOver <- err
+				}()
+				select {
+				case err := <-handedOver:
+					t.Errorf("the handover did not wait for this step: %v", err)
+					handedOver <- err
+				case <-time.After(100 * time.Millisecond):
+				}
+				return nil, nil
+			}, jobq.MaxAttempts(1))
+			check(err)
+			return nil, <-handedOver
+		})
+	must(kind.EnqueueMany(ctx, pool, []int{1, 2}))
+	check(w.Run(ctx))
+	equal(t, "released jobs", value(t, `SELECT count(*) FROM jobq.jobs
+		WHERE queue = $1 AND state = 'ready' AND attempt = 0`, name), 2)
+}

@@ -25,6 +25,8 @@ type jobStore interface {
 	wouldRetry(ctx context.Context, err error) bool
 	// isStopping reports whether the job should leave its steps with MaxAttempts to another worker.
 	isStopping() bool
+	// siblings returns the jobs of a chunk, or nil outside a bulk handler.
+	siblings() []*lifecycle
 	// startStep records how often this run has started a step, including the start that is about
 	// to happen. It returns startOK, startLast or startNone, unless it aborts the run.
 	startStep(tx *jobTransaction, name string, starts, maxAttempts int) (status string, err error)

@@ -78,7 +78,7 @@ func (j *Job) transactionOutcome(err error) (RunOutcome, error) {
 	switch stopped := j.errIfOver(); {
 	case j.state == runSuspending && err == nil:
 		return "", errors.New(
-			"a transactional handler ignored ErrSuspended: return that error instead")
+			"a transactional handler ignored the error from ContinueAsNew: return it instead")
 	case j.state == runSuspending && isRunEnded(err):
 		return j.outcome, nil // ContinueAsNew commits this round's writes
 	case err != nil || stopped != nil:

@@ -74,7 +74,7 @@ func (a *stepAttempts) start(ctx context.Context, tx *jobTransaction) (status st
 	}
 	// If an enclosing step has used a start, stopping would waste it.
 	if j.store.isStopping() && j.scope(ctx).parent.limitedStep() == nil {
-		return "", j.stopBeforeStep(ctx)
+		return "", j.stopBeforeStep(ctx, j.store.siblings())
 	}
 	j.scope(ctx).hasOwnAttempts = true
 	if status, err = j.store.startStep(tx, a.name, a.starts+1, a.limit); err != nil {

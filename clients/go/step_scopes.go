@@ -152,23 +152,33 @@ func (l *lifecycle) step(ctx context.Context, name string, work func(context.Con
 
 // stopBeforeStep aborts the run instead of starting the current step, and returns the step's error.
 // It first waits until the other steps have finished or are blocked too, so that none is cut short.
-func (l *lifecycle) stopBeforeStep(ctx context.Context) error {
+// That includes the steps of its siblings, the jobs that share its call to a bulk handler.
+func (l *lifecycle) stopBeforeStep(ctx context.Context, siblings []*lifecycle) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for step := l.scope(ctx); step != nil; step = step.parent {
 		step.isHeld = true
 	}
-	isBusy := func(step *stepScope) bool {
-		// An open wait is blocked until the current step finishes, and so are the steps around it.
-		return !step.isHeld && (l.openWait == nil || !l.openWait.caller.isInside(step))
-	}
-	for l.errIfStopped() == nil && slices.ContainsFunc(l.runningSteps, isBusy) {
-		l.nextChange(l.ctx.Done())
-	}
-	if l.errIfStopped() == nil {
-		l.abort(AbortStop)
+	l.notify()
+	jobs := append([]*lifecycle{l}, siblings...)
+	for l.errIfStopped() == nil {
+		i := slices.IndexFunc(jobs, (*lifecycle).hasBusyStep)
+		if i < 0 {
+			l.abort(AbortStop)
+			break
+		}
+		jobs[i].nextChange(l.ctx.Done())
 	}
 	return l.errIfStopped()
+}
+
+// hasBusyStep reports whether a step is running, and not blocked by a handover. The caller must
+// hold mu.
+func (l *lifecycle) hasBusyStep() bool {
+	return slices.ContainsFunc(l.runningSteps, func(step *stepScope) bool {
+		// An open wait is blocked until the held step finishes, and so are the steps around it.
+		return !step.isHeld && (l.openWait == nil || !l.openWait.caller.isInside(step))
+	})
 }
 
 // saveCheckpoint saves a checkpoint. Unlike starting a step, that is allowed until the run is over,

@@ -155,7 +155,8 @@ func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 // failUnstorable marks the job dead, because each retry would repeat the step and fail to save it.
 func (j *Job) failUnstorable(step string, cause error) error {
 	return j.failFatally(fmt.Errorf(
-		"step %q ran, but its result cannot be stored, so the job is not retried: %w", step, cause))
+		"step %q ran, but its result cannot be stored, so the job is not retried, and retrying it "+
+			"by hand runs the step again: %w", step, cause))
 }
 
 // namedStep calls work as a step, with its qualified name.

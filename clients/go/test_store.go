@@ -34,6 +34,7 @@ func (*testStore) joinChunk(any) (any, bool)                            { return
 func (*testStore) onClosedPool(_ *poolMonitor, err error) error         { return err }
 func (*testStore) checkCanWait() error                                  { return nil }
 func (*testStore) isStopping() bool                                     { return false }
+func (*testStore) siblings() []*lifecycle                               { return nil }
 func (*testStore) onConcurrentWaits()                                   {}
 func (*testStore) progress([]byte)                                      {}
 func (*testStore) log([]byte)                                           {}

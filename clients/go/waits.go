@@ -77,7 +77,7 @@ func (j *Job) suspend(
 			used.recordWait(name, wait)
 		}
 		if err == nil && (found || wokeJob) {
-			err = j.checkWaitReplay(ctx, used, wait)
+			err = j.checkWaitReplay(ctx, wait)
 		}
 		return found, err
 	}

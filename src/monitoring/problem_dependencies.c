@@ -195,6 +195,8 @@ problem_check_open_batches(ProblemScan *scan)
 	}
 }
 
+#define MAX_SIGNALS_SQL CppAsString2(JOBQ_MAX_SIGNALS)
+
 /* Report up to 10 jobs per queue that have no room for another signal. */
 void
 problem_check_full_inboxes(ProblemScan *scan)
@@ -205,9 +207,8 @@ problem_check_full_inboxes(ProblemScan *scan)
 			   " FROM (SELECT job_id FROM jobq_internal.step WHERE queue_id = q.id AND kind = 'i'"
 			   " LIMIT 100) i CROSS JOIN LATERAL (SELECT max(at) AS since,"
 			   " count(*) FILTER (WHERE wait IS NULL) AS unread FROM jobq_internal.step"
-			   " WHERE job_id = i.job_id AND kind = 'm'"
-			   " HAVING count(*) >= " CppAsString2(JOBQ_MAX_SIGNALS) ") m LIMIT 10) f"
-																	 " WHERE q.id = ANY ($1)",
+			   " WHERE job_id = i.job_id AND kind = 'm' HAVING count(*) >= " MAX_SIGNALS_SQL ") m"
+			   " LIMIT 10) f WHERE q.id = ANY ($1)",
 		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};

@@ -127,7 +127,8 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'id created queue_id max_attempts priority timeout expires name group_key unique_key '
 			'payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease '
 			'batch returned crashes free_attempts cost dependent awaited left_token '
-			'no_handler no_transaction was_dead unstarted round last_wait payload_bytes'),
+			'no_handler no_transaction was_dead unstarted round last_wait payload_bytes '
+			'handler_attempts'),
 		('dependency', 'job_id on_job ended since queue_id'),
 		('unresolved', 'seq job_id from_job cancels since'),
 		('member', 'batch job_id check_at in_after child unknown queue_id'),
@@ -140,7 +141,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'recheck_xid recheck_ms'),
 		('lease', 'token started lease_until deadline cancel queue_id job_ids job_tids attempts '
 			'worker group_id group_seqs draining lane session return_seq length drain_told '
-			'extended_late crashes holder claim_id'),
+			'extended_late crashes holder claim_id handler_attempts handler_timeout'),
 		('job_group', 'id queue_id group_key'),
 		('group_backlog',
 			'group_id group_seq version job_id attempt priority job_tid since crashes not_before suspended timeout'),
@@ -168,7 +169,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'id created died queue_id attempt max_attempts priority timeout expires reason '
 			'last_error name group_key unique_key payload headers failures outdated enqueued_by '
 			'token started worker group_lease batch steps crashes free_attempts cost log dependent '
-			'awaited left_token round'),
+			'awaited left_token round handler_attempts'),
 		('history_far',
 			'id token created started finished expiry queue_id attempt max_attempts priority state '
 			'name group_key unique_key worker payload headers result progress failures enqueued_by '

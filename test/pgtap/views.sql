@@ -81,7 +81,7 @@ SELECT results_eq(format('SELECT state, attempt, last_error, started_at FROM job
 	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$,
 	'jobq.jobs shows a retried job''s attempt count and last error');
 SELECT matches(pg_temp.explanation(:returned),
-	'^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n',
+	'^The job is ready [^\n]*\nIt has used 1 of 3 attempts, the \w+''s limit.\nLast error: no route\n',
 	'explain_job() describes a retried job');
 SELECT is((SELECT failures #- '{0,finished_at}' #- '{0,started_at}' #- '{0,worker}'
 		FROM jobq.job(:returned)),
@@ -108,7 +108,7 @@ SELECT results_eq(format(
 		:retry),
 	$$VALUES ('delayed', 1, 'timeout', true)$$, 'jobq.jobs shows a job in backoff');
 SELECT matches(pg_temp.explanation(:retry),
-	'^The job is delayed until [^\n]+.\nIt has used 1 of 3 attempts.\nLast error: timeout$',
+	'^The job is delayed until [^\n]+.\nIt has used 1 of 3 attempts, the \w+''s limit.\nLast error: timeout$',
 	'explain_job() describes a job in backoff');
 
 -- Pending jobs and the states of their dependencies
@@ -186,7 +186,7 @@ SELECT results_eq(format(
 	$$VALUES ('active', 1, 'w1', '{"percent": 40}'::jsonb, true, true, NULL::timestamptz)$$,
 	'jobq.jobs shows an active job');
 SELECT matches(pg_temp.explanation(:active),
-	'^The job is active: worker "w1" claimed it at [^\n]+ for attempt 1 of 3.\nIts lease expires at [^\n]+$',
+	'^The job is active: worker "w1" claimed it at [^\n]+ for attempt 1 of 3, the \w+''s limit.\nIts lease expires at [^\n]+$',
 	'explain_job() describes an active job');
 SELECT ok((SELECT deadline_at = started_at + interval '2 hours' FROM jobq.job(:active)), 'job() reports deadline_at');
 SELECT jobq.cancel(:active) \g /dev/null
@@ -270,7 +270,7 @@ SELECT results_eq(format(
 	$$VALUES ('v_dead' COLLATE "C", 'dead', 2, 2, 'second', true, '{"n": 9}'::jsonb)$$,
 	'jobq.jobs shows a dead job');
 SELECT matches(pg_temp.explanation(:dead),
-	'^The job failed permanently at [^\n]+ on attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\n'
+	'^The job failed permanently at [^\n]+ on attempt 2 of 2, the \w+''s limit \(reason: max_attempts\).\nLast error: second\n'
 	'Call redrive\(\) to run the job again. \[redrive\]$',
 	'explain_job() describes a dead job');
 SELECT results_eq(format(
@@ -348,7 +348,7 @@ SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id)
 		FROM jobq.jobs WHERE job_id IN (:a, :b, :c)),
 	'{active 1,active 1,ready 0}', 'only the claimed jobs in a leased group are active');
 SELECT matches(pg_temp.explanation(:a),
-	'^The job is active: worker "w3" claimed it at [^\n]+ for attempt 1 of 3.\nIts lease expires at [^\n]+$',
+	'^The job is active: worker "w3" claimed it at [^\n]+ for attempt 1 of 3, the \w+''s limit.\nIts lease expires at [^\n]+$',
 	'explain_job() describes the first job in a group lease');
 SELECT matches(pg_temp.explanation(:b),
 	format('\nIts lease expires at [^\n]+\nJob %s is ahead of this job in group "a".$', :a),
@@ -407,7 +407,7 @@ SELECT matches(pg_temp.explanation(:c),
 		:b, :b),
 	'explain_job() reports an earlier job''s backoff');
 SELECT matches(pg_temp.explanation(:b),
-	format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts.\nLast error: no route\n'
+	format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts, the \w+''s limit.\nLast error: no route\n'
 		'Group "a" is waiting until [^\n]+ to retry job %s.', :b),
 	'explain_job() describes a grouped job in backoff');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null

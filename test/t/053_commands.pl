@@ -186,7 +186,7 @@ subtest lifetime => sub {
 		"SELECT array_agg(job_id) = '{$runs[2]}' FROM jobq.dead_letters WHERE queue = 'sql.bad'",
 		'dead runs expire, except the latest');
 	schedule('bad', 'SELECT 3');
-	$me->query(q{SELECT jobq.redrive('sql.bad')});
+	$me->query("SELECT jobq.redrive('sql.bad', '{$runs[2]}')");
 	is(finished($runs[2]), 'completed|SELECT 1', 'a redriven run uses the current text');
 	is(sql("SELECT command FROM jobq.commands WHERE job_id = $runs[2]"), 'SELECT 3', 'and says so');
 	becomes(

@@ -129,29 +129,50 @@ get_field(Jsonb *object, const char *key)
 								   : JsonbToCString(NULL, &JsonbValueToJsonb(&value)->root, 0);
 }
 
-/*
- * Parse a handler's limits, and raise an error that names it if one is invalid. We put that off
- * until the handler has a job, so that it doesn't stop the worker's other queues.
- */
 static void
-parse_limits(DeclaredHandler *handler)
+read_limits(DeclaredHandler *handler)
 {
-	const char *of_handler =
-		psprintf("of the handler for \"%.*s\"", handler->name_length, handler->name);
 	const char *attempts = get_field(handler->options, "max_attempts");
 	const char *timeout = get_field(handler->options, "timeout");
 
 	handler->max_attempts = attempts ? pg_strtoint32(attempts) : 0;
 	if (attempts && (handler->max_attempts < 1 || handler->max_attempts > JOBQ_MAX_ATTEMPTS))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("max_attempts %s must be between 1 and %d", of_handler,
-							   JOBQ_MAX_ATTEMPTS)));
+						errmsg("max_attempts must be between 1 and %d", JOBQ_MAX_ATTEMPTS)));
 	if (timeout)
 		handler->timeout = interval_to_usecs(
 			DatumGetIntervalP(DirectFunctionCall3(interval_in, CStringGetDatum(timeout),
 												  ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1))),
-			psprintf("timeout %s", of_handler), 1000, JOBQ_MAX_DELAY_USECS);
+			"timeout", 1000, JOBQ_MAX_DELAY_USECS);
 	handler->options = NULL;
+}
+
+/*
+ * Parse a handler's limits. We put that off until the handler has a job, so that an invalid one
+ * doesn't stop the worker's other queues. Workers log only an error's message, so that must name
+ * the handler.
+ */
+static void
+parse_limits(DeclaredHandler *handler)
+{
+	MemoryContext context = CurrentMemoryContext;
+
+	PG_TRY();
+	{
+		read_limits(handler);
+	}
+	PG_CATCH();
+	{
+		ErrorData *error;
+
+		MemoryContextSwitchTo(context);
+		error = CopyErrorData();
+		FlushErrorState();
+		error->message = psprintf("invalid limit on the handler for \"%.*s\": %s",
+								  handler->name_length, handler->name, error->message);
+		ReThrowError(error);
+	}
+	PG_END_TRY();
 }
 
 /* Was this job enqueued for a dead job of another queue? A redriven job is its own origin. */

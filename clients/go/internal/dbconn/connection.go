@@ -346,6 +346,11 @@ func (c *Conn) open(ctx context.Context) (*session, error) {
 		tag:      fmt.Sprintf("/* %012x */ ", rand.Uint64N(1<<48)),
 	}
 	config.DialFunc = withoutCancelRequests(s.activity.observe(config.DialFunc))
+	config.OnNotice = func(_ *pgconn.PgConn, notice *pgconn.Notice) {
+		if notice.SeverityUnlocalized == "WARNING" {
+			c.Warn("the server warns: " + notice.Message)
+		}
+	}
 	s.PG, err = pgconn.ConnectConfig(context.WithValue(ctx, connectingKey{}, true), &config.Config)
 	if err != nil {
 		return nil, err

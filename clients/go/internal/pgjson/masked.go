@@ -15,12 +15,12 @@ import (
 	"strings"
 )
 
-const maskPattern = `"(?:REDACTED|(?i:[\[<(](?:redacted|masked|hidden|secret|filtered)[\]>)])|` +
+const maskPattern = `"(?:(?i:redacted|[\[<(](?:redacted|masked|hidden|secret|filtered)[\]>)])|` +
 	`[*•]{3,}|x{5,}|X{5,})"`
 
 var (
 	wholeMask    = regexp.MustCompile(`^` + maskPattern + `$`)
-	containsMask = regexp.MustCompile(maskPattern + `|\*{4}`)
+	containsMask = regexp.MustCompile(maskPattern + `|\*{3}`)
 )
 
 // isMasked reports whether v, which has a marshal method, is marshaled as a mask. isReadBack means
@@ -40,6 +40,9 @@ func isMasked(v reflect.Value, isReadBack bool) bool {
 	err := json.Unmarshal(text, decoded.Interface())
 	if isMask {
 		return err != nil || !reflect.DeepEqual(v.Interface(), decoded.Elem().Interface())
+	}
+	if v.Kind() == reflect.String && v.Len() > 0 && (string(text) == `""` || string(text) == "null") {
+		return isReadBack && decoded.Elem().Len() == 0
 	}
 	isReplaced := func(isStrict bool) bool {
 		search := replacementSearch{isStrict: isStrict}

@@ -106,6 +106,16 @@ func TestMaskedValueIsRefusedExceptForDisplay(t *testing.T) {
 	}
 }
 
+type blanked string
+
+func (blanked) MarshalJSON() ([]byte, error) { return []byte("null"), nil }
+
+func TestBlankedStringIsRefusedWhereItIsReadBack(t *testing.T) {
+	if _, err := EncodeRoundTrip("payload", struct{ Key blanked }{"hunter2"}); err == nil {
+		t.Error("a string that comes back empty was accepted")
+	}
+}
+
 func TestOrdinaryMarshalersAreNotTakenForMasks(t *testing.T) {
 	type optional struct {
 		Unset   redacted `json:",omitempty"`

@@ -47,7 +47,9 @@ export function unserializableValue(error: unknown): object {
 
 // Records a fatal error, so that the job fails even if the handler catches it.
 function recordFatalError(run: Run, name: string, reason: string, cause?: unknown): Error {
-	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
+	const text =
+		`step "${name}" ran, but its result cannot be stored, so the job is not retried, and ` +
+		'retrying it by hand runs the step again';
 	return (run.failures.fatalError ??= new WorkflowError(
 		`${text}: ${reason}`,
 		cause ? { cause } : {},

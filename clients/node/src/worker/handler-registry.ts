@@ -17,7 +17,6 @@ type Named = Pick<Registration, 'name' | 'queue' | typeof LIMITS>;
 
 // jobq._dequeue_any() repeats this choice to apply the handlers' limits, so keep the two in sync.
 export class HandlerRegistry<Entry extends Named = Registration> {
-	hasTimeout = false; // some handler declares a timeout
 	#byQueue = new Map<string, Map<string, Entry>>();
 	#patterns: string[] = []; // longest first
 	#limits: string | null | undefined; // undefined until it is needed
@@ -30,7 +29,6 @@ export class HandlerRegistry<Entry extends Named = Registration> {
 				this.#patterns = [...this.#patterns, queue].sort((a, b) => b.length - a.length);
 		}
 		this.#byQueue.get(queue)!.set(name, definition);
-		this.hasTimeout ||= definition[LIMITS].timeout !== undefined;
 		this.#limits = undefined;
 	}
 
@@ -45,8 +43,9 @@ export class HandlerRegistry<Entry extends Named = Registration> {
 	}
 
 	#serializeLimits(): string | null {
-		const hasMaxAttempts = this.all.some((entry) => entry[LIMITS].max_attempts !== undefined);
-		if (!hasMaxAttempts && !this.hasTimeout) return null;
+		const hasLimit = ({ [LIMITS]: limits }: Entry) =>
+			limits.max_attempts !== undefined || limits.timeout !== undefined;
+		if (!this.all.some(hasLimit)) return null;
 		const limitsByName = (byName: Map<string, Entry>) =>
 			Object.fromEntries([...byName].map(([name, entry]) => [name, entry[LIMITS]]));
 		const queues = [...this.#byQueue].map(([queue, byName]) => [queue, limitsByName(byName)]);
