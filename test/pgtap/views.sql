@@ -186,7 +186,8 @@ SELECT results_eq(format(
 	$$VALUES ('active', 1, 'w1', '{"percent": 40}'::jsonb, true, true, NULL::timestamptz)$$,
 	'jobq.jobs shows an active job');
 SELECT matches(pg_temp.explanation(:active),
-	'^The job is active: worker "w1" claimed it at [^\n]+ for attempt 1 of 3, the \w+''s limit.\nIts lease expires at [^\n]+$',
+	'^The job is active: worker "w1" claimed it at [^\n]+ for attempt 1 of 3, the queue''s limit.\n'
+	'Its lease expires at [^\n]+\nIt times out at [^\n]+$',
 	'explain_job() describes an active job');
 SELECT ok((SELECT deadline_at = started_at + interval '2 hours' FROM jobq.job(:active)), 'job() reports deadline_at');
 SELECT jobq.cancel(:active) \g /dev/null
@@ -196,7 +197,7 @@ SELECT matches(pg_temp.explanation(:active),
 SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_id) AS tokens
 	FROM jobq.dequeue('v_active', 3) \gset
 SELECT matches(pg_temp.explanation((:'batch'::bigint[])[2]),
-	': an unnamed worker claimed it at [^\n]+\nIts lease expires at [^\n]+$',
+	': an unnamed worker claimed it at [^\n]+\nIts lease expires at [^\n]+\nIt times out at [^\n]+$',
 	'explain_job() handles an unnamed worker');
 SELECT results_eq($$SELECT worker, leases, jobs, oldest_started_at < clock_timestamp(),
 			lease_expires_at > now(), expired
@@ -270,7 +271,8 @@ SELECT results_eq(format(
 	$$VALUES ('v_dead' COLLATE "C", 'dead', 2, 2, 'second', true, '{"n": 9}'::jsonb)$$,
 	'jobq.jobs shows a dead job');
 SELECT matches(pg_temp.explanation(:dead),
-	'^The job failed permanently at [^\n]+ on attempt 2 of 2, the \w+''s limit \(reason: max_attempts\).\nLast error: second\n'
+	'^The job failed permanently at [^\n]+ on attempt 2 of 2, the \w+''s limit \(reason: max_attempts\).\n'
+	'Last error: second\n'
 	'Call redrive\(\) to run the job again. \[redrive\]$',
 	'explain_job() describes a dead job');
 SELECT results_eq(format(
@@ -348,10 +350,11 @@ SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id)
 		FROM jobq.jobs WHERE job_id IN (:a, :b, :c)),
 	'{active 1,active 1,ready 0}', 'only the claimed jobs in a leased group are active');
 SELECT matches(pg_temp.explanation(:a),
-	'^The job is active: worker "w3" claimed it at [^\n]+ for attempt 1 of 3, the \w+''s limit.\nIts lease expires at [^\n]+$',
+	'^The job is active: worker "w3" claimed it at [^\n]+ for attempt 1 of 3, the queue''s limit.\n'
+	'Its lease expires at [^\n]+\nIt times out at [^\n]+$',
 	'explain_job() describes the first job in a group lease');
 SELECT matches(pg_temp.explanation(:b),
-	format('\nIts lease expires at [^\n]+\nJob %s is ahead of this job in group "a".$', :a),
+	format('\nIts lease expires at [^\n]+\nIt times out at [^\n]+\nJob %s is ahead of this job in group "a".$', :a),
 	'explain_job() describes the second job in a group lease');
 SELECT is(pg_temp.explanation(:c),
 	format(E'The job is ready and waiting for its turn in group "a".\n'
@@ -383,7 +386,7 @@ SELECT matches(pg_temp.explanation(:c),
 	'explain_job() reports both the lease and the pause');
 SELECT jobq.complete(:a, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'leased 2 w3 token leased paused', 'completing a job lowers the group''s job count');
-SELECT matches(pg_temp.explanation(:b), '\nIts lease expires at [^\n]+$',
+SELECT matches(pg_temp.explanation(:b), '\nIts lease expires at [^\n]+\nIt times out at [^\n]+$',
 	'explain_job() omits a predecessor that has finished');
 SELECT jobq.release(:b, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'blocked 2 paused', 'jobq.groups shows a paused group');
@@ -422,12 +425,13 @@ SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected', :b),
 	'jobq.groups names the blocking dead job');
 SELECT is(pg_temp.explanation(:c),
 	format(E'The job is ready and waiting for its turn in group "a".\n'
-		'Group "a" is blocked because job %s is dead. [unblock_group]\n'
+		'Group "a" is blocked because job %s is dead. A worker gave up without retrying, so fix the '
+		'cause first. A retry repeats any work that was not saved as a step. [unblock_group]\n'
 		'Jobs in queue "v_group": 1 ready, 0 active.', :b),
 	'explain_job() reports a blocked group');
 SELECT matches(pg_temp.explanation(:b),
 	'^The job failed permanently at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again. '
-	'\[redrive\]\nThe job is blocking group "a". \[unblock_group\]$',
+	'A worker gave up [^\n]+ \[redrive\]\nThe job is blocking group "a". [^\n]+ \[unblock_group\]$',
 	'explain_job() reports that a dead job blocks its group');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused', :b),

@@ -655,7 +655,8 @@ test('a direct connection prepares frequent statements, even after reconnecting'
 
 test('a job that arrives while a handler blocks the event loop does not time out', async (t) => {
 	const scan = defineJob('scan', { queue: await queue(t) });
-	const mail = defineJob('mail', { queue: await queue(t), timeout: '1 s', maxAttempts: 1 });
+	const mail = defineJob('mail', { queue: await queue(t), maxAttempts: 1 });
+	await sql(`SELECT jobq.alter_queue($1, timeout => '1 s')`, [mail.queue]);
 	const enqueueAndLinger = `const db = new (require('pg').Pool)({ connectionString: '${url}' });
 		db.query("SELECT jobq.enqueue('${mail.queue}', '{}', 'mail') FROM pg_sleep(0.1)")
 			.then(() => db.query('SELECT pg_sleep(2)')).then(() => db.end())`;
