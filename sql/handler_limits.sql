@@ -35,9 +35,9 @@ CALL becomes_true($$SELECT dead = 1 FROM jobq.queues WHERE queue = 'mail'$$);
 TABLE limits;
 SELECT name, max_attempts FROM jobq.dead_letters;
 
--- A later handler's limit replaces the one that the job has kept.
+-- A later handler's limit replaces the one that the job has kept, and a redrive clears that.
 SELECT jobq.redrive('mail');
-SELECT name, max_attempts FROM claim('mail', '{"mail": {"once": {"max_attempts": 4}}}') ORDER BY 1;
+SELECT name, max_attempts FROM claim('mail', '{"mail": {"many": {"max_attempts": 4}}}') ORDER BY 1;
 
 -- The longest pattern wins, and another queue's handler doesn't count.
 SELECT count(jobq.enqueue(q, name => n))

@@ -107,7 +107,8 @@ func (j *Job) hasMovedOn(ctx context.Context) bool {
 
 func (j *Job) refuseReplay(wait string) error {
 	return j.failFatally(fmt.Errorf("jobq: wait %q already finished in an earlier run, and the "+
-		"checkpoint has changed since. If this is a new wait, put the cursor in its name and in "+
-		"the names of the loop's steps. If it follows a loop that saves checkpoints, put that "+
-		"loop inside a step", wait))
+		"checkpoint has changed since. If this is a new wait, start each round of the loop with "+
+		"it, put the cursor in its name and in the steps' names, and name its signal with "+
+		"SuspendAny. If it follows a loop that saves checkpoints, put that loop inside a step",
+		wait))
 }

@@ -152,8 +152,9 @@ restore_failures(int32 queue_id, const DeadJobOrigin *origin, TupleTableSlot *de
 }
 
 /*
- * Build a job row from a dead letter, and fill in *origin. The crash count, and any extra attempts
- * granted for crashes, are not carried over. The returned slot is valid until the next call.
+ * Build a job row from a dead letter, and fill in *origin. The crash count, any extra attempts
+ * granted for crashes, and the handler's attempt limit are not carried over. The returned slot is
+ * valid until the next call.
  */
 static TupleTableSlot *
 build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOrigin *origin)
@@ -167,7 +168,6 @@ build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOri
 	slot_copy_attr(job, Anum_job_created, dead, Anum_dead_letter_created);
 	slot_set(job, Anum_job_queue_id, Int32GetDatum(state->queue->id));
 	slot_copy_attr(job, Anum_job_max_attempts, dead, Anum_dead_letter_max_attempts);
-	slot_copy_attr(job, Anum_job_handler_attempts, dead, Anum_dead_letter_handler_attempts);
 	slot_copy_attr(job, Anum_job_dependent, dead, Anum_dead_letter_dependent);
 	slot_copy_attr(job, Anum_job_left_token, dead, Anum_dead_letter_left_token);
 	slot_copy_attr(job, Anum_job_priority, dead, Anum_dead_letter_priority);

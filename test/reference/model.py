@@ -1177,7 +1177,7 @@ class Model:
                 job.signals = [signal for signal in job.signals if not signal.read]
                 self.discard_children(job)
             job.outdated, job.used_attempts, job.crashes, job.expires = False, 0, 0, inf
-            job.is_callback, job.deaths = False, set()
+            job.is_callback, job.deaths, job.kept_attempts = False, set(), None
             self.let_wait(job, self.now)
             if job_ids == [job.id]:
                 self.ask_for_place(job)

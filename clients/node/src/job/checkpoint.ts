@@ -55,9 +55,9 @@ export class Checkpoint {
 	refuseReplay(wait: string): void {
 		this.#lifecycle.failures.failFatally(
 			`wait "${wait}" already finished in an earlier run, and the checkpoint has changed ` +
-				'since. If this is a new wait, put the cursor in its name and in the names of ' +
-				"the loop's steps. If it follows a loop that saves checkpoints, put that loop " +
-				'inside a step',
+				'since. If this is a new wait, start each round of the loop with it, put the ' +
+				"cursor in its name and in the steps' names, and name its signal in anyOf. If it " +
+				'follows a loop that saves checkpoints, put that loop inside a step',
 		);
 	}
 }
