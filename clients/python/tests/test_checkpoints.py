@@ -7,7 +7,7 @@ import itertools
 
 import psycopg
 import pytest
-from conftest import working
+from conftest import until, working
 
 import jobq
 from jobq._job.run import InMemoryWriter
@@ -123,3 +123,50 @@ def test_moving_a_loop_into_a_step_cures_a_job_that_is_already_suspended(db, que
         is_deployed = True
         jobq.signal(db, job_id, "approved")
         assert jobs.states() == ["completed"]
+
+
+CHILD_CALLS = {
+    "run": lambda job, name, child, n: job.run(name, child, n),
+    "run_many": lambda job, name, child, n: job.run_many(name, child, [n]),
+    "result": lambda job, name, child, n: job.start(name, child, n).result(),
+}
+
+
+@pytest.mark.parametrize("method", CHILD_CALLS)
+@pytest.mark.parametrize("name", ["pay", "pay {}"])
+def test_one_child_does_not_stand_in_for_the_next(db, queue, jobs, method, name):
+    pay = jobq.job(queue=queue, name="pay")(lambda part: part)
+
+    @jobq.job(queue=queue)
+    def pay_all(_, job):
+        for part in range(job.checkpoint or 0, 2):
+            job.save_checkpoint(part + 1)
+            CHILD_CALLS[method](job, name.format(part), pay, part)
+
+    job_id = pay_all.enqueue(db, None)
+    with working(pay_all, pay):
+        until(lambda: jobq.get_job(db, job_id).ended)
+    if name == "pay":
+        assert jobs.states() == ["dead", "completed"]
+        assert 'wait "pay" already finished' in jobq.get_job(db, job_id).last_error
+    else:
+        assert jobs.states() == ["completed"] * 3
+
+
+def test_a_child_may_run_beside_a_loop_that_resumes(db, queue, jobs):
+    child = jobq.job(queue=queue, name="child")(lambda n: n)
+
+    @jobq.job(queue=queue)
+    def load(_, job):
+        started = job.start("child", child, 7)
+        for page in range(job.checkpoint or 0, 3):
+            job.save_checkpoint(page + 1)
+            if page == 0:
+                until(lambda: jobs.column("result", "name = 'child'") == [7])
+                raise OSError
+        return started.result()
+
+    load.enqueue(db, None)
+    with working(load, child):
+        assert jobs.states() == ["completed"] * 2
+    assert jobs.column("result") == [7, 7]

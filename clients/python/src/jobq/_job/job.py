@@ -567,7 +567,7 @@ class Job:
             ResultDropped: If it completed without its result.
         """
         call = self._child_call(step, child, [payload], options, returns)
-        return self._wait("run", call.result, self._used_names)
+        return self._wait("run", call.result)
 
     def start[P](
         self,
@@ -594,15 +594,10 @@ class Job:
         Returns:
             A `ChildHandle`.
         """
-        call, names = self._child_call(step, child, [payload], options, returns), self._used_names
+        call = self._child_call(step, child, [payload], options, returns)
 
         async def start() -> ChildHandle:
-            names.use(call.name)
-            try:
-                await call.start()
-            except BaseException:
-                names.release(call.name)
-                raise
+            await call.start()
             return ChildHandle(self, call)
 
         return self._finish("start", self._run.step, call.name, start)
@@ -622,6 +617,9 @@ class Job:
         While they run, the parent is suspended as in `suspend`. The handler then runs again from
         the top, so it cannot be a transactional one. Await this call in an `async def`.
 
+        In a loop that saves checkpoints, put the cursor in `step`. Replaying an earlier run's call
+        after the checkpoint has changed marks the job dead.
+
         Args:
             step: A step name, unique within this job.
             child: The child job's definition.
@@ -637,7 +635,7 @@ class Job:
             ResultDropped: If any child completed without its result.
         """
         call = self._child_call(step, child, as_list("payloads", payloads), options, returns)
-        return self._wait("run_many", call.results, self._used_names)
+        return self._wait("run_many", call.results)
 
     def _child_call[P](
         self,
@@ -648,8 +646,9 @@ class Job:
         returns: object,
     ) -> waits.ChildCall:
         check_definition("child", child)
-        name = self._used_names.qualify_name(step)
-        return waits.ChildCall(self._run, name, child, payloads, dict(options), returns)
+        names = self._used_names
+        name = names.qualify_name(step)
+        return waits.ChildCall(self._run, names, name, child, payloads, dict(options), returns)
 
     def _wait(self, method: str, wait: Callable[..., Awaitable[Any]], *args: Any) -> Any:
         if self._run.definition.bulk is not None:

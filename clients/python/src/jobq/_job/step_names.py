@@ -6,7 +6,7 @@ step is therefore prefixed with that step's name, as in "round 1/vote".
 
 import json
 import threading
-from typing import Any
+from typing import Any, NoReturn
 
 from .._checks import check_type
 from .._db.json import as_stored
@@ -101,18 +101,26 @@ class UsedNames:
                 f' job.suspend(f"{label} {{cursor}}", any_of={json.dumps(signals)})'
             )
 
-    def check_replayed_wait(self, name: str) -> None:
-        """It is a fatal mistake to replay a wait after advancing from a checkpoint.
+    @property
+    def has_moved_on(self) -> bool:
+        """Whether the caller has read the checkpoint, and this run has then saved another.
 
-        A loop that has moved on means a new wait, but would get the old one's signal again. A
-        step that doesn't enclose the wait may have such a loop, because replays skip that step.
+        A step that doesn't enclose the caller may do that, because replays skip that step.
         """
         if not self._has_advanced:
-            return
+            return False
         callers = [None, *enclosing_scopes(self._run.scopes.current)]
-        if any(reader in callers for reader in self._checkpoint_readers):
-            self._run.fail_fatally(
-                f'wait "{name}" already finished in an earlier run, and the checkpoint has changed'
-                " since. If this is a new wait, put the cursor in its name. If it follows a loop"
-                " that saves checkpoints, put that loop inside a step"
-            )
+        return any(reader in callers for reader in self._checkpoint_readers)
+
+    def check_replayed_wait(self, name: str) -> None:
+        """A loop that has moved on means a new wait, but would get the old one's result again."""
+        if self.has_moved_on:
+            self.refuse_replay(name)
+
+    def refuse_replay(self, name: str) -> NoReturn:
+        self._run.fail_fatally(
+            f'wait "{name}" already finished in an earlier run, and the checkpoint has changed'
+            " since. If this is a new wait, put the cursor in its name and in the names of the"
+            " loop's steps. If it follows a loop that saves checkpoints, put that loop inside a"
+            " step"
+        )

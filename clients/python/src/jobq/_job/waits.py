@@ -163,6 +163,7 @@ class ChildCall:
     def __init__(
         self,
         run: JobRun,
+        used_names: UsedNames,
         name: str,
         child: BaseDefinition[Any],
         payloads: list[Any],
@@ -176,45 +177,60 @@ class ChildCall:
             options["headers"] = {**(options.get("headers") or {}), RETURNS_HEADER: self._reader}
         self.name = name
         self._run = run
+        self._used_names = used_names
         self._step = CHILDREN_PREFIX + name
         self._child = child
         self._payloads = payloads
         self._options = options
         self._is_spawned = self._step in run.saved_steps
+        self._is_started = False  # start() has taken the name
+        self._is_outdated = False  # the call was replayed after the checkpoint had moved on
         self._performed: list[Child] | None = None  # the children that `perform` has run
         self._discarded_id: str | None = None  # a child that no retry of the parent would change
         self._outcome: list[Child] | ChildFailed | None = None
 
+    def _take_name(self) -> None:
+        self._used_names.use(self.name)
+        # Decide this now, because a checkpoint loop may run between start() and result().
+        self._is_outdated = self._is_spawned and self._used_names.has_moved_on
+
     async def start(self) -> None:
         """Enqueues the children, unless an earlier run has."""
-        check_outside_limited_step(self._run)
-        if self._is_spawned:
-            return
-        await self._run.go_on()
-        if isinstance(self._run.writer, InMemoryWriter):
-            self._performed = self._perform(self._run.writer)
-        else:
-            await self._spawn(Action.SPAWN)
+        self._take_name()
+        try:
+            check_outside_limited_step(self._run)
+            if not self._is_spawned:
+                await self._run.go_on()
+                if isinstance(self._run.writer, InMemoryWriter):
+                    self._performed = self._perform(self._run.writer)
+                else:
+                    await self._spawn(Action.SPAWN)
+        except BaseException:
+            self._used_names.release(self.name)
+            raise
+        self._is_started = True
 
-    async def result(self, used_names: UsedNames | None = None) -> Any:
-        return (await self.results(used_names))[0]
+    async def result(self) -> Any:
+        return (await self.results())[0]
 
-    async def results(self, used_names: UsedNames | None = None) -> list[Any]:
-        """Waits for the children. Unless `start` has taken the name, pass `used_names`."""
+    async def results(self) -> list[Any]:
+        """Waits for the children, and first enqueues them if necessary."""
         if self._outcome is None:
-            self._outcome = await self._wait_for_outcome(used_names)
+            self._outcome = await self._wait_for_outcome()
         if isinstance(self._outcome, ChildFailed):
             raise self._outcome
         return [child.result for child in self._outcome]
 
-    async def _wait_for_outcome(self, used_names: UsedNames | None) -> list[Child] | ChildFailed:
+    async def _wait_for_outcome(self) -> list[Child] | ChildFailed:
         run = self._run
         saved = run.saved_steps.get(FAILURE_PREFIX + self._step)
 
         async def find() -> list[Child] | None:
             _check_not_transactional(run)
-            if used_names is not None:
-                used_names.use(self.name)
+            if not self._is_started:
+                self._take_name()
+            if self._is_outdated:
+                self._used_names.refuse_replay(self.name)
             return await self._find(saved or [])
 
         children = list(map(self._restore, await _wait(run, find, self._run_children)))
