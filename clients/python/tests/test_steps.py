@@ -13,7 +13,10 @@ from conftest import until, working
 import jobq
 from jobq.testing import run_all
 
-MESSAGE = 'step "charge" ran, but its result cannot be stored'
+MESSAGE = (
+    'step "charge" ran, but its result cannot be stored, so the job is not retried, and retrying it'
+    " by hand runs the step again: "
+)
 CIRCULAR: list[object] = []
 CIRCULAR.append(CIRCULAR)
 RESULTS = {

@@ -527,8 +527,11 @@ class JobRun(Lifecycle):
             return as_stored(without_marks(stored))
 
     def _fail_to_store(self, name: str, cause: Exception) -> NoReturn:
-        text = f'step "{name}" ran, but its result cannot be stored, so the job is not retried'
-        self.fail_fatally(f"{text}: {cause}. {RETURN_NOTHING}", cause)
+        self.fail_fatally(
+            f'step "{name}" ran, but its result cannot be stored, so the job is not retried, and'
+            f" retrying it by hand runs the step again: {cause}. {RETURN_NOTHING}",
+            cause,
+        )
 
     def add_failure(
         self, name: str, error: StepFailed | ChildFailed, failure: FinalFailure
