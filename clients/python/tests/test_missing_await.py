@@ -23,20 +23,43 @@ FORGOTTEN = {
 
 
 @pytest.mark.parametrize("method", FORGOTTEN)
-@pytest.mark.parametrize("then", ["step", "gather", "nested"])
+@pytest.mark.parametrize("then", ["step", "gather", "helpers", "nested"])
 def test_next_step_does_not_run(method, then):
+    shipped = []
+
     async def forget(job):
         FORGOTTEN[method](job)
+
+    async def ship(job, n):
+        await job.step(f"ship {n}", lambda: shipped.append(n))
 
     @jobq.job(queue="q")
     async def fulfill(_, job):
         await (job.step("outer", lambda: forget(job)) if then == "nested" else forget(job))
-        ship = job.step("ship", lambda: pytest.fail("shipped"))
         with contextlib.suppress(Exception):
-            await (asyncio.gather(ship) if then == "gather" else ship)
+            if then == "helpers":
+                await asyncio.gather(ship(job, 1), ship(job, 2))
+            step = job.step("ship", lambda: shipped.append(0))
+            await (asyncio.gather(step) if then == "gather" else step)
 
     with pytest.raises(RuntimeError, match=rf"^{method}\(\) was called without await"):
         asyncio.run(fulfill.perform(None))
+    assert not shipped
+
+
+@pytest.mark.parametrize("method", FORGOTTEN)
+def test_keeping_the_coroutine_does_not_hide_the_mistake(method):
+    shipped = []
+
+    @jobq.job(queue="q")
+    async def fulfill(_, job):
+        paid = FORGOTTEN[method](job)
+        if paid:
+            await job.step("ship", lambda: shipped.append(1))
+
+    with pytest.raises(RuntimeError, match=rf"^{method}\(\) was called without await.*that point"):
+        asyncio.run(fulfill.perform(None))
+    assert not shipped or method in ("step", "start", "save_checkpoint")
 
 
 def test_job_is_marked_dead_when_its_handler_returns(db, queue, jobs):
@@ -91,6 +114,22 @@ async def out_of_order_behind_a_limiter(calls, job):
     await asyncio.gather(*(limited(*pair) for pair in enumerate(reversed(calls))))
 
 
+async def in_reverse(calls, job):
+    await in_a_loop(reversed(calls), job)
+
+
+async def held_back_until_a_later_step(calls, job):
+    gate = asyncio.Event()
+
+    async def later(call):
+        await gate.wait()
+        await call
+
+    task = asyncio.create_task(later(calls.pop()))
+    await job.step("ship", int)
+    await asyncio.gather(*map(later, calls), job.step("audit", gate.set), task)
+
+
 async def cancelled(calls, job):
     for call in calls:
         asyncio.create_task(call).cancel()
@@ -113,7 +152,7 @@ async def returned(calls, job):
     "use",
     [
         *(in_a_loop, in_tasks_beside_a_step, out_of_order_behind_a_limiter),
-        *(cancelled, abandoned_after_a_failure, returned),
+        *(in_reverse, held_back_until_a_later_step, cancelled, abandoned_after_a_failure, returned),
     ],
 )
 def test_calls_that_are_awaited_later_are_fine(db, queue, jobs, use):

@@ -333,8 +333,9 @@ class Job:
         step that `asyncio.wait_for` or a `TaskGroup` cancels has failed too.
 
         Await this call in an `async def`, or pass it to a task. As with every call that needs an
-        `await`, leaving it out marks the job dead at the next step or when the handler returns. To
-        nest a step in a new thread, start the thread with `contextvars.copy_context().run`.
+        `await`, leaving it out marks the job dead: at the next step, or if you keep the coroutine,
+        when the handler returns. To nest a step in a new thread, start the thread with
+        `contextvars.copy_context().run`.
 
         Args:
             name: A name of up to 230 bytes that is unique within the job. In a loop, include the

@@ -31,7 +31,7 @@ from ..errors import (
 )
 from .failures import FailedCall, Failures
 from .final_failures import is_handled
-from .pending_calls import PendingCall, find_forgotten, overtaken_by
+from .pending_calls import PendingCall, cannot_be_overtaken, find_forgotten
 from .step_scopes import Scope, StepScopes, current_scope
 from .unwinding import MAX_REFUSALS, WorkflowError, raise_unchained, slow_down
 
@@ -195,7 +195,8 @@ class Lifecycle(abc.ABC):
                 call.coroutine.close()
             self.fail_fatally(
                 f"{forgotten[0].method}() was called without await, so it did not run: in an async"
-                " handler, await every step, wait, child job and checkpoint"
+                " handler, await every step, wait, child job and checkpoint. If it should run later"
+                " or only sometimes, make the call at that point instead of keeping its coroutine"
             )
 
     def check_result(self) -> None:
@@ -391,7 +392,7 @@ class Lifecycle(abc.ABC):
             if pending is not None and pending in (calls := self.pending_calls):
                 del calls[position := calls.index(pending)]
                 if position:
-                    await self.check_awaited(overtaken_by(pending, calls[:position]))
+                    await self.check_awaited(cannot_be_overtaken(calls[:position]))
             return await call(*args)
         except BaseException as error:
             self.pending_calls.clear()  # the error may be why the handler abandons them

@@ -1,11 +1,12 @@
 """Finds the steps, waits and checkpoints that an async handler has forgotten to await.
 
 Such a call is a coroutine that never starts. One that has not started yet may also be waiting for
-its task, its turn in a loop or a semaphore, so the rules here leave room for those.
+its task, its turn in a loop or a semaphore, so it usually has until its step or handler returns.
 """
 
 import asyncio
 import inspect
+import sys
 from collections.abc import Coroutine
 from typing import Any
 
@@ -19,29 +20,23 @@ _WAIT_METHODS = ("suspend", "run", "run_many", "result", "continue_as_new")
 class PendingCall:
     """A call of a `Job` method that has returned a coroutine."""
 
-    __slots__ = ("coroutine", "method", "scope", "task")
+    __slots__ = ("coroutine", "method", "scope")
 
     coroutine: Coroutine[Any, Any, Any]
 
     def __init__(self, method: str, scope: Scope | None) -> None:
         self.method = method
         self.scope = scope
-        try:
-            self.task = asyncio.current_task()
-        except RuntimeError:  # the handler has made the call in a thread
-            self.task = None
 
 
-def overtaken_by(call: PendingCall, earlier: list[PendingCall]) -> list[PendingCall]:
-    """Returns the earlier calls that should have started before this one, which is starting.
+def cannot_be_overtaken(calls: list[PendingCall]) -> list[PendingCall]:
+    """Returns the calls that must start before a later one does.
 
-    A wait always should. Other calls should if the same task made them, unless it has left the
-    order to code in another task, such as a concurrency limiter.
+    These are waits, which guard what follows them, and calls that nobody can await any more.
     """
-    task = asyncio.current_task()
-    if task and call.task and (task is call.task or task.get_coro() is call.coroutine):
-        return [each for each in earlier if each.method in _WAIT_METHODS or each.task is call.task]
-    return [each for each in earlier if each.method in _WAIT_METHODS]
+    # The two references are the PendingCall's and the argument. A weak reference could not tell a
+    # dropped coroutine from one whose task was cancelled before it started.
+    return [c for c in calls if c.method in _WAIT_METHODS or sys.getrefcount(c.coroutine) <= 2]
 
 
 def made_in_step(calls: list[PendingCall], step: Scope | None) -> list[PendingCall]:
