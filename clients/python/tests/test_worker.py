@@ -849,3 +849,14 @@ def test_startup_message_lists_at_most_ten_queues_and_is_hidden_in_run_all(queue
         (record,) = until(started)
     assert record.getMessage().endswith("-09* (1 slot), and 2 more")
     assert (record.worker, record.queues) == ("w", queues)
+
+
+def test_server_warnings_are_logged(db, queue, jobs, caplog):
+    ignore = jobq.job(queue=queue, name="ignore")(lambda payload: None)
+    job_id = ignore.enqueue(db, None)
+    jobq.signal(db, job_id, "item")
+    with working(ignore, url="options='-c client_min_messages=debug5'"):
+        assert jobs.states() == ["completed"]
+    (record,) = (record for record in caplog.records if "the server warns" in record.message)
+    assert record.levelname == "WARNING"
+    assert record.message.startswith(f'the server warns: job {job_id} in queue "{queue}" completed')

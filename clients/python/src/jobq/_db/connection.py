@@ -93,6 +93,11 @@ def _send_read_committed(
     pg.pipeline_sync()
 
 
+def _log_warning(notice: psycopg.errors.Diagnostic) -> None:
+    if notice.severity_nonlocalized == "WARNING":
+        log.warning("the server warns: %s", notice.message_primary)
+
+
 class Connection:
     def __init__(self, url: Url, purpose: str, worker: str | None = None) -> None:
         self._worker = worker
@@ -123,6 +128,7 @@ class Connection:
         self._set_role: bytes | None = None
         # Whether the server should release our group leases as soon as this session disconnects.
         self.session_liveness = False
+        self.logs_warnings = False  # log the server's warnings
         # Returns whether a late statement that was sent at this time must make way for a heartbeat.
         self.is_needed: Callable[[float], bool] = lambda sent_at: False
         self.is_closing: Callable[[], bool] = lambda: False  # don't wait for a late response
@@ -162,6 +168,8 @@ class Connection:
         self._tag, self._is_watched = f"/* {secrets.token_hex(6)} */ ", False
         self._socket = connection.fileno()
         self._prepared_statements = {}
+        if self.logs_warnings:
+            connection.add_notice_handler(_log_warning)
         try:
             self._start_statement(RESPONSE_TIMEOUT, connection.pgconn.send_query, _SESSION_INFO_SQL)
             pid, isolation, read_only = self._wait_for_rows(self._read)[0]

@@ -61,6 +61,7 @@ class ResultWriter(threading.Thread):
     def __init__(self, url: Url, worker: str | None = None) -> None:
         super().__init__(name="jobq results", daemon=True)
         self.connection = Connection(url, "saving results", worker)
+        self.connection.logs_warnings = True
         # Callbacks for when outcomes or cool-downs have been recorded, or have failed for good.
         self.on_recorded: Callable[[Sequence[JobRun]], None] = lambda runs: None
         self.on_cool_down: Callable[[Sequence[JobRun]], None] = lambda runs: None
