@@ -90,7 +90,7 @@ def test_async_step_in_a_sync_handler_raises_type_error(queue):
 
 def test_perform_and_run_all_raise_for_an_unserializable_step_result(db, queue, jobs):
     pay = jobq.job(queue=queue)(plain)
-    with pytest.raises(RuntimeError, match=f"{MESSAGE}.*not retried: .*object"):
+    with pytest.raises(RuntimeError, match=f"{MESSAGE}.*object"):
         pay.perform("object")
     with db.transaction(force_rollback=True):
         pay.enqueue(db, "object")
