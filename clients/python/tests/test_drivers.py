@@ -279,7 +279,7 @@ def test_explicit_commit_in_a_handler_does_not_duplicate_writes(db, queue, jobs,
 @pytest.mark.parametrize(
     "kind", [*transactions_for_jobs(), "psycopg2", "psycopg2 engine", "django"]
 )
-@pytest.mark.parametrize("end", [["COMMIT"], ["COMMIT", "BEGIN", "SELECT 1 / 0"], ["ROLLBACK"]])
+@pytest.mark.parametrize("end", ["COMMIT", "COMMIT; BEGIN", "COMMIT AND CHAIN", "ROLLBACK"])
 def test_raw_commit_or_rollback_marks_the_job_dead(db, queue, jobs, kind, end):
     set_up_django(URL)
     from django.db import transaction
@@ -292,22 +292,49 @@ def test_raw_commit_or_rollback_marks_the_job_dead(db, queue, jobs, kind, end):
         "django": (transaction.atomic, False, str),
     }[kind]
     db.execute(f'CREATE TABLE "{queue}" ()')
-    statements = list(map(sql, [f'INSERT INTO "{queue}" DEFAULT VALUES', *end]))
+    statements = list(map(sql, [f'INSERT INTO "{queue}" DEFAULT VALUES', *end.split(";")]))
 
-    def in_thread(payload, job, tx):
+    def finish(how, job):
+        if how == "raise":
+            raise OSError
+        return job.continue_as_new(None) if how == "continue" else how
+
+    def in_thread(how, job, tx):
         for statement in statements:
             (tx if hasattr(tx, "execute") else tx.cursor()).execute(statement)
+        return finish(how, job)
 
-    async def in_loop(payload, job, tx):
+    async def in_loop(how, job, tx):
         for statement in statements:
             await tx.execute(statement)
+        return finish(how, job)
 
     write = jobq.job(queue=queue, tx=begin)(in_loop if is_async else in_thread)
-    write.enqueue(db, 1)
+    write.enqueue_many(db, [None, "result", "raise", "continue"])
     with working(write):
-        assert jobs.states() == ["dead"]
-    assert jobs.column("attempt", "last_error ~ 'must not commit'") == [1]
-    assert len(db.execute(f'TABLE "{queue}"').fetchall()) == end.count("COMMIT")
+        assert jobs.states() == ["dead"] * 4
+    assert jobs.column("attempt", "last_error ~ 'must not commit'") == [1] * 4
+    assert len(db.execute(f'TABLE "{queue}"').fetchall()) == 4 * end.count("COMMIT")
+
+
+HIDDEN_COMMITS = {
+    "one string": ("psycopg", lambda tx: tx.execute("COMMIT; BEGIN")),
+    "own cursor": ("psycopg", lambda tx: psycopg.ClientCursor(tx).execute("COMMIT")),
+    "DBAPI connection": ("engine", lambda tx: tx.connection.commit()),
+    "DBAPI cursor": ("engine", lambda tx: tx.connection.cursor().execute("COMMIT")),
+}
+
+
+@pytest.mark.parametrize("way", HIDDEN_COMMITS)
+def test_commit_is_detected_however_it_is_sent(db, queue, jobs, way):
+    kind, commit = HIDDEN_COMMITS[way]
+
+    def commit_and_go_on(job, tx, sql):
+        commit(tx)
+        tx.execute(sql("SELECT 1"))
+
+    assert write_and_then(db, queue, jobs, kind, commit_and_go_on) == [1]
+    assert "must not commit" in jobs.column("last_error", "state = 'dead'")[0]
 
 
 def test_job_is_marked_dead_if_its_handler_commits_and_returns(db, queue, jobs):

@@ -75,14 +75,6 @@ def in_transaction(db: Any) -> bool:
     return bool(getattr(db, "in_atomic_block", True))  # Django
 
 
-def connect_session(db: Any) -> Any:
-    """Makes a SQLAlchemy session check out its connection now, instead of at its first query.
-
-    Returns that connection, or an awaitable if the session is async. For any other `db`, None.
-    """
-    return db.connection() if hasattr(db, "get_bind") else None
-
-
 def _is_sqlalchemy(db: Any) -> bool:
     return hasattr(db, "get_bind") or hasattr(db, "exec_driver_sql")
 

@@ -34,7 +34,6 @@ from ..errors import Discard, RetryIn, Snooze, raise_if_outcome, sqlstate, unwra
 from . import django_orm
 from .job_result import encode_result
 from .transaction import AlreadyCompleted, JobTransaction
-from .transaction_watch import TransactionWatch
 
 # Errors after which we retry the transaction: serialization failure, deadlock and lock timeout.
 TRANSIENT_SQLSTATES = {"40001", "40P01", "55P03"}
@@ -254,7 +253,7 @@ def _transaction_connection(run: JobRun, transaction: Any, entered: Any) -> Any:
 def _transaction_block(db: Any, is_async: bool) -> Any:
     """Returns a psycopg transaction block, which makes `commit()` raise inside the handler.
 
-    Otherwise psycopg would silently begin a new transaction, and we couldn't detect the commit.
+    That stops the commit before it happens, whereas the transaction's marker only detects it.
     """
     if hasattr(db, "pgconn") and not db.autocommit and drivers.is_async(db) == is_async:
         return db.transaction()
@@ -281,14 +280,15 @@ def _run_in_transaction(run: JobRun) -> Outcome:
         try:
             with (transaction := definition.tx()) as entered:
                 db = _transaction_connection(run, transaction, entered)
-                connection = drivers.connect_session(db)
                 with _transaction_block(db, is_async=False):
+                    job_tx.begin(db)
                     try:
-                        with TransactionWatch(db, connection), job_tx.around_handler(db):
+                        with job_tx.around_handler():
                             value = run.call_handler(_call_in_transaction, run, db)
                         job_tx.finish(_encode_tx_result(run, value))
                     except BaseException:
                         run_sync(_outlast_steps(run, is_async=False))
+                        job_tx.check_still_open()
                         raise
             break
         except AlreadyCompleted:
@@ -315,15 +315,15 @@ async def _run_in_transaction_async(run: JobRun) -> Outcome:
         try:
             async with (transaction := definition.tx()) as entered:
                 db = _transaction_connection(run, transaction, entered)
-                if inspect.isawaitable(connection := drivers.connect_session(db)):
-                    connection = await connection
                 async with _transaction_block(db, is_async=True):
+                    await job_tx.begin(db)
                     try:
-                        with TransactionWatch(db, connection), job_tx.around_handler(db):
+                        with job_tx.around_handler():
                             value = await run.call_handler_async(_await_in_transaction, run, db)
                         await job_tx.finish(_encode_tx_result(run, value))
                     except BaseException:
                         await _outlast_steps(run, is_async=True)
+                        await job_tx.check_still_open()
                         raise
             break
         except AlreadyCompleted:

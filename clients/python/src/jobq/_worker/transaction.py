@@ -18,19 +18,28 @@ from .._db.drivers import QueryPlan
 from .._job.actions import WAIT_ACTIONS, Action, build_statement
 from .._job.run import JobRun, PendingResponse
 from .._literals import RunOutcome
-from ..errors import Suspended
+from ..errors import Discard, Suspended
 from .job_result import is_rejection, replace_rejected, replace_too_large
 
 # How long a transaction waits for the results connection, in seconds. Behind a full pooler, that
 # connection may be waiting for the very server connection that the transaction occupies.
 MAX_HAND_OVER = 0.5
 
+# This marker disappears when the transaction ends, which reveals a handler that commits or rolls
+# back. SET takes no snapshot, so the handler can still choose its isolation level.
+_SET_MARKER_SQL = "SET LOCAL jobq_worker.tx = 'on'"
+_HAS_MARKER = "current_setting('jobq_worker.tx', true) = 'on'"
+_ENDED_MESSAGE = (
+    "a transactional handler must not commit or roll back its transaction. The job is not retried,"
+    " because that could repeat its writes"
+)
+
 _JOB_PARAMS = "CAST({} AS text)::bigint, CAST({} AS text)::bigint"
-_COMPLETE_SQL = f"SELECT jobq.complete({_JOB_PARAMS}, NULL)::text"
+_COMPLETE_SQL = f"SELECT CASE WHEN {_HAS_MARKER} THEN jobq.complete({_JOB_PARAMS}, NULL)::text END"
 # An oversized result must not raise an error, which would abort the transaction. Instead, the job
 # stays active and the statement returns no row.
 _COMPLETE_WITH_RESULT_SQL = (
-    f"SELECT jobq.complete({_JOB_PARAMS}, value)::text"
+    f"SELECT CASE WHEN {_HAS_MARKER} THEN jobq.complete({_JOB_PARAMS}, value)::text END"
     " FROM CAST(CAST({} AS text) AS jsonb) value"
     " WHERE coalesce(jobq._result_fits(CAST({} AS text), value), true)"
 )
@@ -48,7 +57,7 @@ def _is_interruption(error: BaseException) -> bool:
 
 
 class JobTransaction:
-    """One transaction attempt. For an async handler, `call` and `finish` return awaitables."""
+    """One transaction attempt. For an async handler, its statements must be awaited."""
 
     def __init__(self, run: JobRun) -> None:
         self.outcome: RunOutcome = "completed"  # what a commit would mean
@@ -61,9 +70,18 @@ class JobTransaction:
         self._send_lock = asyncio.Lock()
         self._thread_lock = threading.Lock()
 
+    def begin(self, db: Any) -> Any:
+        """Marks the transaction. That also makes a SQLAlchemy session check out its connection."""
+        self._db = db
+        return self._send(self._begin_plan(), hand_over=False, is_last=False)
+
+    def check_still_open(self) -> Any:
+        """After a failure, raises Discard if the handler has ended the transaction."""
+        return self._send(self._check_plan(), hand_over=False, is_last=False)
+
     @contextlib.contextmanager
-    def around_handler(self, db: Any) -> Iterator[None]:
-        """Routes the handler's operations through `db`.
+    def around_handler(self) -> Iterator[None]:
+        """Routes the handler's operations through this transaction.
 
         The error from `continue_as_new` is swallowed, so that the transaction commits.
         """
@@ -72,7 +90,7 @@ class JobTransaction:
         run.final_failures = None  # these may have been rolled back
         run.is_continuing = False
         run.set_finishing_in_tx(False)
-        self._db, self._handler_running = db, True
+        self._handler_running = True
         try:
             yield
         except BaseException as error:
@@ -117,14 +135,34 @@ class JobTransaction:
             *build_statement(action, [(self._run.id, self._run.token, *values)])
         )
 
+    def _begin_plan(self) -> QueryPlan[Rows]:
+        yield _SET_MARKER_SQL, ()
+        return []
+
+    def _check_plan(self) -> QueryPlan[Rows]:
+        try:
+            if drivers.in_transaction(self._db) and (yield f"SELECT 1 WHERE {_HAS_MARKER}", ()):
+                return []
+        except Exception:  # the connection is broken or the transaction is aborted
+            return []
+        raise Discard(_ENDED_MESSAGE)
+
     def _call_plan(self, action: Action, values: tuple[str | None, ...]) -> QueryPlan[Rows]:
-        rows = yield self._statement(action, values)
+        sql, parameters = self._statement(action, values)
+        if action is not Action.CONTINUE_AS_NEW:
+            rows = yield sql, parameters
+        # In autocommit, this would give up the lease that we need to mark the job dead.
+        elif not (rows := (yield f"{sql} WHERE {_HAS_MARKER}", parameters)):
+            raise Discard(_ENDED_MESSAGE)
         return [tuple(row) for row in rows]
 
     def _finish_plan(self, result: str | None) -> QueryPlan[Rows]:
         run = self._run
         if self.outcome == "completed":
-            if (yield from self._complete_plan(result))[0][0] != "true":
+            completed = (yield from self._complete_plan(result))[0][0]
+            if completed is None:
+                raise Discard(_ENDED_MESSAGE)
+            if completed != "true":
                 raise AlreadyCompleted
         elif (yield _IS_ACTIVE_SQL, [str(run.id)]):
             raise RuntimeError(
