@@ -224,7 +224,8 @@ class InTransaction(RunTasks, TestCase):
         rows(f"SELECT jobq.enqueue('billing', '{call}', name => '{charge.module_path}')")
         run_tasks(ahead="1 day")
         self.assertEqual(
-            rows("SELECT state, attempt FROM jobq.jobs"), [("dead", charge.max_attempts)]
+            rows("SELECT state, attempt FROM jobq.jobs WHERE queue = 'billing'"),
+            [("dead", charge.max_attempts)],
         )
 
     def test_queues_are_created_by_migrate_and_on_demand(self):

@@ -148,6 +148,7 @@ class Definition[P](BaseDefinition[P]):
         self.is_async = inspect.iscoroutinefunction(function)
         self.arity = _count_positional_params(self.name, function, tx is not None)
         self.task_options: dict[str, dict[str, Any]] = {}  # of the jobs that `resolve` handles
+        self.needs_new_claim = None
         self.bulk = self.resolve = self.on_finished = self.on_begin_failed = None
         self.prefetches_job_info = self.reuses_django_threads = False
         self.queue_options = {}

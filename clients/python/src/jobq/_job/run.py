@@ -89,6 +89,9 @@ class BaseDefinition[P](abc.ABC):
     # queued.
     resolve: Callable[[JobRun], BaseDefinition[Any]] | None
     on_finished: Callable[[JobRun], None] | None
+    # Called in the worker's own process, before the job starts. It may discover the job's limits,
+    # and returns whether the job must be claimed again to get them.
+    needs_new_claim: Callable[[JobRun], bool] | None
     # Whether to send Action.READ_JOB as soon as a job is claimed, for a framework adapter to use.
     prefetches_job_info: bool
     # Whether to skip the new thread that each sync job gets under Django.
@@ -226,6 +229,7 @@ class JobRun(Lifecycle):
         "id",
         "lease_duration",
         "lease_expires_at",
+        "listed_tasks",
         "locked_by_tx",
         "max_attempts",
         "missed_by_heartbeat",
@@ -263,6 +267,7 @@ class JobRun(Lifecycle):
     definition: BaseDefinition[Any]
     queue_pattern: str  # the configured queue name or pattern that matched this job
     writer: JobWriter
+    listed_tasks: frozenset[str]  # the framework's tasks whose limits the claim carried
     waiting_since: float  # when a prefetched job began to wait for a slot
     tx_deadline: float  # while `awaiting_tx` is set, when to give up and release the job
 

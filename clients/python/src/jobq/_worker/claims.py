@@ -405,7 +405,7 @@ class Claimer(threading.Thread):
             wait.id,
         )
         sql = dequeue.CLAIM_SQL
-        if (limits := self._handlers.limits) is not None:
+        if (limits := self._handlers.limits_for_claim()) is not None:
             sql, params = dequeue.CLAIM_WITH_LIMITS_SQL, (*params, limits)
         self._idle = False
         try:
@@ -524,7 +524,7 @@ class Claimer(threading.Thread):
             if definition is None:
                 run.report = self._release_unhandled(run)
             else:
-                run.definition = definition
+                run.definition, run.listed_tasks = definition, self._handlers.listed_tasks
                 self._limits.count_job(run)
             if group_key is not None:
                 run.group_key = group_key

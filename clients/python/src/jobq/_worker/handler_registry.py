@@ -18,12 +18,25 @@ class HandlerRegistry:
             self._by_queue.setdefault(queue, {})[name] = definition
         patterns = [queue for queue in self._by_queue if queue.endswith("*")]
         self._patterns = sorted(patterns, key=len, reverse=True)
+        self._definitions = definitions
+        # A framework adapter adds to these as it imports tasks. A worker has at most one adapter.
+        self._tasks = next((d.task_options for d in definitions.values() if d.resolve), {})
+        self._build_limits()
+
+    def _build_limits(self) -> None:
+        self.listed_tasks = frozenset(self._tasks)  # first, since another thread may add more
         # The server repeats for_job()'s choice, so it must know the handlers without limits too.
         limits: dict[str, dict[str, Any]] = {queue: {} for queue in self._by_queue}
-        for (queue, _), definition in definitions.items():
+        for (queue, _), definition in self._definitions.items():
             limits[queue] |= definition.handler_limits()
         has_limits = any(any(handlers.values()) for handlers in limits.values())
-        self.limits = _text.to_json(limits) if has_limits else None  # for each claim to send
+        self._limits = _text.to_json(limits) if has_limits else None
+
+    def limits_for_claim(self) -> str | None:
+        """Returns the next claim's `handlers` argument, and updates `listed_tasks` to match."""
+        if len(self._tasks) != len(self.listed_tasks):
+            self._build_limits()
+        return self._limits
 
     def for_job(self, run: JobRun) -> Definition[Any] | None:
         """Returns the definition that handles the job, or None.

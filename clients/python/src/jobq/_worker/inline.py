@@ -179,7 +179,7 @@ class _InlineRunner:
         unhandled = []
         ran = False
         names = _text.array_literal(queues)
-        while text := self._query_value(_CLAIM_SQL, names, self._handlers.limits):
+        while text := self._query_value(_CLAIM_SQL, names, self._handlers.limits_for_claim()):
             (row,), _ = dequeue.parse_claim(text, 0)
             (
                 job_id, token, name, payload, attempt, max_attempts, _, _,
@@ -204,6 +204,10 @@ class _InlineRunner:
             definition = self._handlers.for_job(run)
             if definition is None:
                 unhandled.append(run)
+                continue
+            run.listed_tasks = self._handlers.listed_tasks
+            if definition.needs_new_claim is not None and definition.needs_new_claim(run):
+                self._query_value(f"SELECT jobq.release({_JOB_PARAMS})::text", str(run.id), token)
                 continue
             run.definition, ran = definition, True
             if self._is_django:

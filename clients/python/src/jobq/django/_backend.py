@@ -198,6 +198,10 @@ class Backend(BaseTaskBackend):
             if getattr(task, name, None) is not None and task.unique_key is None:
                 raise InvalidTask(f"{name} requires unique_key.")
         limits = {name: getattr(task, name, None) for name in ("max_attempts", "timeout")}
+        if not isinstance(limits["max_attempts"], int | None):
+            raise InvalidTask("max_attempts must be an integer.")
+        if not isinstance(limits["timeout"], str | datetime.timedelta | None):
+            raise InvalidTask("timeout must be an interval such as '5 min', or a timedelta.")
         if any(limits.values()):
             task_limits.setdefault(task.module_path, limits)
 

@@ -6,7 +6,6 @@ import copy
 import dataclasses
 import datetime
 import functools
-import importlib
 import inspect
 import json
 import logging
@@ -15,7 +14,6 @@ from collections.abc import Awaitable
 from typing import Any
 
 from asgiref.sync import async_to_sync
-from django.apps import apps
 from django.db import connections, transaction
 from django.tasks import TaskContext, signals
 from django.utils.json import normalize_json
@@ -56,12 +54,17 @@ def database_url(database: str) -> str:
     return make_conninfo(**{name: value for name, value in params.items() if name in known})
 
 
-def _import_task_modules() -> None:
-    """Imports each app's `tasks` module, so that the first claim already has its tasks' limits."""
-    for app in apps.get_app_configs():
-        # If the module exists and is broken, its jobs report that when they import it again.
-        with contextlib.suppress(Exception):
-            importlib.import_module(f"{app.name}.tasks")
+def _needs_new_claim(run: JobRun) -> bool:
+    """Imports the job's task, and returns whether it has limits that the claim did not carry.
+
+    Every later claim carries them, so this cannot loop.
+    """
+    try:
+        limits = task_limits[import_task(run.name).module_path]
+    except BaseException:  # no limits, or an error that the job reports when it imports the task
+        return False
+    task_limits.setdefault(run.name or "", limits)  # the job may name a re-export of the task
+    return run.name not in run.listed_tasks
 
 
 def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[Any]:
@@ -94,8 +97,8 @@ def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[
         with contextlib.suppress(Discard):
             _TaskAttempt(backend, run).on_finished(run)
 
-    _import_task_modules()
     handler.task_options = task_limits
+    handler.needs_new_claim = _needs_new_claim
     handler.resolve = resolve
     handler.on_finished = on_finished
     handler.prefetches_job_info = True
