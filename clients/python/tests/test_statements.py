@@ -86,7 +86,7 @@ def test_tx_step_is_one_statement_and_bypasses_the_result_writer(db, queue, jobs
     three_steps.enqueue(db, None)
     with working(three_steps):
         assert jobs.states() == ["completed"]
-    assert len(statements) == 4  # three steps and the completion
+    assert len(statements) == 5  # the marker, three steps and the completion
     assert queued == []
 
 
