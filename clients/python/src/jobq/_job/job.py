@@ -499,9 +499,9 @@ class Job:
         waits with `asyncio.gather` marks it dead. By default, later jobs in the same FIFO group
         wait too. Await this call in an `async def`.
 
-        In a loop that saves checkpoints, put the cursor in `name` and the signal in `any_of`.
-        Repeating a name after a checkpoint marks the job dead. If such a loop comes before the
-        wait, put the loop inside a step.
+        In a loop that saves checkpoints, start each round with the wait, and put the cursor in
+        `name` and the signal in `any_of`. Repeating a name after a checkpoint marks the job dead.
+        If such a loop comes before the wait, put the loop inside a step.
 
         Args:
             name: The signal name. With `any_of`, it only labels the wait.

@@ -120,7 +120,7 @@ class UsedNames:
     def refuse_replay(self, name: str) -> NoReturn:
         self._run.fail_fatally(
             f'wait "{name}" already finished in an earlier run, and the checkpoint has changed'
-            " since. If this is a new wait, put the cursor in its name and in the names of the"
-            " loop's steps. If it follows a loop that saves checkpoints, put that loop inside a"
-            " step"
+            " since. If this is a new wait, start each round of the loop with it, put the cursor in"
+            " its name and in the steps' names, and name its signal in any_of. If it follows a loop"
+            " that saves checkpoints, put that loop inside a step"
         )
