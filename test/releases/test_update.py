@@ -115,3 +115,16 @@ def test_unknown_layout_is_refused(old, still):
     still.sql("CREATE EXTENSION jobq")
     still.sql("SELECT jobq.create_queue('new'), jobq.enqueue('new')")
     assert still.sql("SELECT queue, state FROM jobq.jobs") == [("new", "ready")]
+
+
+def test_an_inbox_that_was_already_full_is_reported(old):
+    with Cluster(old.build, old.cluster) as cluster:
+        cluster.start()
+        cluster.sql("SELECT jobq.create_queue('inbox')")
+        (job,) = cluster.column("SELECT jobq.enqueue('inbox')")
+        cluster.sql("SELECT count(jobq.signal(%s, 'item')) FROM generate_series(1, 1000)", job)
+        cluster.stop()
+        cluster.start(CURRENT)
+        cluster.update()
+        query = "SELECT job_id FROM jobq.problems() WHERE kind = 'full_inbox'"
+        assert cluster.column(query) == [job]

@@ -119,3 +119,11 @@ def test_a_new_payload_does_not_inherit_unset_fields(db, queue):
         return sorted(payload.model_fields_set) if job.round > 1 else job.continue_as_new(complete)
 
     assert define(queue, Update, again).perform(ADA) == sorted(complete.model_fields_set)
+
+
+def test_alter_job_refuses_a_model_whose_unset_fields_would_be_set(db):
+    class Address(pydantic.BaseModel):
+        city: str | None = None
+
+    with pytest.raises(TypeError, match="exclude_unset"):
+        jobq.alter_job(db, 1, payload=[Address()])

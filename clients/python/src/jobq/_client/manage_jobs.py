@@ -12,6 +12,8 @@ from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.sql_arguments import non_null_arguments
 from .._db.values import Key, Time, to_sql_param
+from .._db.value_check import to_jsonb
+from .._job import unset_fields
 from .._job.dropped_result import WithoutResult, guard_result
 from .._literals import CancelStatus, DeleteStatus, JobState, ListState
 from .calls import (
@@ -413,7 +415,8 @@ def alter_job(
         max_attempts: The new attempt limit.
 
     Raises:
-        TypeError: If there is nothing to change, or a value other than `payload` is `None`.
+        TypeError: If there is nothing to change, a value other than `payload` is `None`, or
+            `payload` has a Pydantic model with unset fields.
     """
     named, values = explicit_arguments(
         payload=payload, priority=priority, run_at=run_at, max_attempts=max_attempts
@@ -421,6 +424,11 @@ def alter_job(
     if not values:
         raise TypeError(
             "alter_job() requires at least one of payload, priority, run_at or max_attempts"
+        )
+    if payload is not UNSET and unset_fields.to_header(payload, to_jsonb(payload, "payload")):
+        raise TypeError(
+            "alter_job() cannot record which of a model's fields are unset: pass"
+            ' model.model_dump(mode="json", exclude_unset=True)'
         )
     sql = f"SELECT jobq.alter_job({_JOB_ID_PARAM}{named})::text"
     return drivers.run_query(db, sql, [_job_id_param(job_id), *values], lambda rows: None)
