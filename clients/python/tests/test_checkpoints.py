@@ -148,7 +148,9 @@ def test_one_child_does_not_stand_in_for_the_next(db, queue, jobs, method, name)
         until(lambda: jobq.get_job(db, job_id).ended)
     if name == "pay":
         assert jobs.states() == ["dead", "completed"]
-        assert 'wait "pay" already finished' in jobq.get_job(db, job_id).last_error
+        # If the child is quick, the loop goes on in the same run.
+        errors = 'wait "pay" already finished', 'step name "pay" is used twice'
+        assert any(error in jobq.get_job(db, job_id).last_error for error in errors)
     else:
         assert jobs.states() == ["completed"] * 3
 

@@ -11,8 +11,8 @@ from .._checks import check_choice, check_type
 from .._db import drivers
 from .._db.drivers import AsyncConnection, QueryPlan, Rows
 from .._db.sql_arguments import non_null_arguments
-from .._db.values import Key, Time, to_sql_param
 from .._db.value_check import to_jsonb
+from .._db.values import Key, Time, to_sql_param
 from .._job import unset_fields
 from .._job.dropped_result import WithoutResult, guard_result
 from .._literals import CancelStatus, DeleteStatus, JobState, ListState
