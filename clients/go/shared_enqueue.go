@@ -284,27 +284,34 @@ func (l *lane) run(conn *pgxpool.Conn) {
 		if ctx == nil {
 			return
 		}
+		l.mu.Lock()
+		lastCall := l.callCount
+		l.mu.Unlock()
 		var err error
-		if conn, err = l.pool.Acquire(ctx); err != nil && l.onAcquireError(ctx, err) {
+		if conn, err = l.pool.Acquire(ctx); err != nil && l.onAcquireError(ctx, err, lastCall) {
 			return
 		}
 	}
 }
 
-// onAcquireError fails the calls that the connection was for. If the pool is closing, it leaves
-// them to any other sender instead, and removes this one.
-func (l *lane) onAcquireError(ctx context.Context, err error) (mustExit bool) {
+// onAcquireError fails one call, as a query would: the oldest, if it was already waiting when the
+// attempt began, after the call numbered lastCall. If the pool is closing, it leaves the calls to
+// any other sender instead, and removes this one.
+func (l *lane) onAcquireError(ctx context.Context, err error, lastCall int64) (mustExit bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if errors.Is(err, puddle.ErrClosedPool) && l.senders > 1 {
 		l.senders--
 		return true
 	}
-	if ctx.Err() == nil {
-		for _, call := range l.take() {
-			call.err = err
-			close(call.done)
-		}
+	if ctx.Err() != nil { // otherwise, calls are still pending
+		return false
+	}
+	if call := l.pending.Front().Value.(*enqueueCall); call.number <= lastCall {
+		l.pending.Remove(call.element)
+		l.onPendingChanged()
+		call.element, call.err = nil, err
+		close(call.done)
 	}
 	return false
 }

@@ -279,6 +279,26 @@ func TestEnqueuesAreNotSharedIfCallersCouldDifferOrWait(t *testing.T) {
 	}
 }
 
+func TestFailedConnectionAttemptFailsOneEnqueue(t *testing.T) {
+	var attempts atomic.Int32
+	resume := make(chan struct{})
+	s := newEnqueueSpy(t, 2, func(config *pgxpool.Config) {
+		config.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+			if attempts.Add(1) > 4 {
+				return nil
+			}
+			<-resume
+			return errRollback
+		}
+	})
+	first := s.begin(ctx, "first", "second")
+	until(t, "two connection attempts", func() bool { return attempts.Load() == 2 })
+	others := s.pend(t, ctx, make([]string, 9)...)
+	close(resume)
+	equal(t, "failures", countErrors(first(), errRollback), 2)
+	equal(t, "at most two more failures", countErrors(others(), nil) >= 7, true)
+}
+
 func TestSharedEnqueuesCreateTheirQueueOrFailTogether(t *testing.T) {
 	s := newEnqueueSpy(t, 2, nil)
 	run(t, "SELECT jobq.drop_queue('"+t.Name()+"')")

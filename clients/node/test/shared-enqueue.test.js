@@ -3,7 +3,9 @@
 
 const assert = require('node:assert/strict');
 const { AsyncLocalStorage } = require('node:async_hooks');
+const { execFile } = require('node:child_process');
 const test = require('node:test');
+const { promisify } = require('node:util');
 const { Client, Pool } = require('pg');
 const { defineJob } = require('..');
 const { url, sql, queue, until } = require('./support');
@@ -14,14 +16,14 @@ const caller = new AsyncLocalStorage();
 // Returns a job definition, a pool, and the statements that the pool's clients have run.
 async function setUp(t, config = {}, PoolClass = Pool) {
 	const statements = [];
-	class RecordingClient extends Client {
-		query(text, values, ...rest) {
+	const pool = new PoolClass({ connectionString: url, ...config });
+	pool.on('connect', (client) => {
+		client.query = (text, values, ...rest) => {
 			const isShared = text.includes('unnest');
 			statements.push({ text, values, isShared, caller: caller.getStore() });
-			return super.query(text, values, ...rest);
-		}
-	}
-	const pool = new PoolClass({ connectionString: url, Client: RecordingClient, ...config });
+			return Client.prototype.query.call(client, text, values, ...rest);
+		};
+	});
 	t.after(() => pool.ending || pool.end());
 	return { job: defineJob('send', { queue: await queue(t) }), pool, statements };
 }
@@ -69,7 +71,7 @@ test('nothing is shared if the callers could differ, or a job could wait for a l
 		{ config: { max: 1 } },
 		{ PoolClass: Scoped },
 		{ change: (pool) => (pool.connect = pool.connect.bind(pool)) },
-		{ change: (pool) => pool.on('acquire', () => {}) },
+		{ config: { Client: class extends Client {} } },
 		{ options: { uniqueKey: 'key' } },
 		{ options: { after: [] } },
 	];
@@ -80,6 +82,50 @@ test('nothing is shared if the callers could differ, or a job could wait for a l
 		assert.equal(statements.length, 6);
 		await pool.end();
 	}
+});
+
+// Runs code before loading jobq in a new process. Returns how many statements 20 enqueues needed.
+async function statementsAfter(t, code) {
+	const program = `const { Client, Pool } = require('pg');
+		const wrap = (object, name) => {
+			const original = object[name];
+			object[name] = function (...args) { return original.apply(this, args); };
+		};
+		const pool = new Pool({ connectionString: '${url}' });
+		${code};
+		const job = require('..').defineJob('send', { queue: '${await queue(t)}' });
+		let statements = 0;
+		pool.on('connect', (client) => {
+			const query = client.query.bind(client);
+			client.query = (...args) => (statements++, query(...args));
+		});
+		Promise.all(Array.from({ length: 20 }, (_, n) => job.enqueue(pool, n)))
+			.then(() => pool.end())
+			.then(() => console.log(String(statements)));`;
+	const run = promisify(execFile)(process.execPath, ['-e', program], { cwd: __dirname });
+	return parseInt((await run).stdout);
+}
+
+test('a wrapper on query() prevents sharing, even if it precedes jobq', async (t) => {
+	for (const prototype of ['Pool.prototype', 'Object.getPrototypeOf(Pool.prototype)'])
+		assert.equal(await statementsAfter(t, `wrap(${prototype}, 'query')`), 20);
+});
+
+test("OpenTelemetry's hooks, and mock timers that precede jobq, leave sharing working", async (t) => {
+	for (const code of [
+		`wrap(Object.getPrototypeOf(Pool.prototype), 'connect'); wrap(Client.prototype, 'query');
+			pool.on('acquire', () => {})`,
+		"require('node:test').mock.timers.enable()",
+	])
+		assert.equal(await statementsAfter(t, code), 3);
+});
+
+test('a failed connection attempt fails only one call', async (t) => {
+	let attempts = 0;
+	const onConnect = () => assert.ok(++attempts > 4);
+	const { job, pool } = await setUp(t, { onConnect, max: 2 });
+	const results = await Promise.allSettled(range(20).map((n) => job.enqueue(pool, n)));
+	assert.ok(results.filter(({ reason }) => reason).length <= 4);
 });
 
 test('closing the pool waits for earlier enqueues, and refuses later ones', async (t) => {
@@ -103,11 +149,12 @@ async function holdLock(text, values) {
 const LOCK_JOBS = 'LOCK jobq_internal.job IN SHARE MODE';
 
 test('closing a full pool waits for the calls that its busy clients can still send', async (t) => {
-	const { job, pool } = await setUp(t, { max: 2 });
+	const { job, pool } = await setUp(t, { max: 3 });
+	const other = await pool.connect();
 	const unlock = await holdLock(LOCK_JOBS);
 	const calls = range(8).map((n) => job.enqueue(pool, n));
 	await until('another sender waits for a client', () => pool.waitingCount > 0);
-	await Promise.all([pool.end(), unlock()]);
+	await Promise.all([pool.end(), other.release(), unlock()]);
 	assert.equal(new Set(await Promise.all(calls)).size, 8);
 });
 
@@ -133,12 +180,12 @@ test("a grouped job's lock wait does not delay other jobs", async (t) => {
 test('an enqueue does not wait behind statements that hang', async (t) => {
 	let hung = 0;
 	const { promise: released, resolve } = Promise.withResolvers();
-	class Hanging extends Client {
-		query(...args) {
-			return hung++ < 2 ? released.then(() => super.query(...args)) : super.query(...args);
-		}
-	}
-	const { job, pool } = await setUp(t, { Client: Hanging });
+	const { job, pool } = await setUp(t);
+	pool.on('connect', (client) => {
+		const { query } = client;
+		client.query = (...args) =>
+			hung++ < 2 ? released.then(() => query(...args)) : query(...args);
+	});
 	const stuck = range(2).map((n) => job.enqueue(pool, n));
 	await until('two statements hang', () => hung === 2);
 	await Promise.all(range(5).map((n) => job.enqueue(pool, n)));

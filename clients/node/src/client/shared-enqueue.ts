@@ -4,9 +4,10 @@
 // can, so nothing delays a lone enqueue. Otherwise, it goes with the next statement that any of the
 // queue's senders starts. clients/shared-enqueues.md gives the reasons for the rules.
 
-import { Pool, type PoolClient } from 'pg';
-import { clearTimeout, setTimeout } from 'timers';
-import { setImmediate } from 'timers/promises';
+import { performance } from 'perf_hooks';
+import { Client, Pool, type PoolClient } from 'pg';
+import timers from 'timers';
+import { scheduler } from 'timers/promises';
 import { inBaseContext } from '../db/async-context';
 import { arrayLiteral, queryRows, sqlstate, type Connection, type SqlValue } from '../db/database';
 import type { Resolvers } from '../db/types';
@@ -14,7 +15,14 @@ import type { Resolvers } from '../db/types';
 // The arguments of jobq._enqueue().
 export type NewJob = [queue: string, payload: string, name: string, options: SqlValue];
 
-type Call = Resolvers<SqlValue> & { job: NewJob };
+interface Call extends Resolvers<SqlValue> {
+	job: NewJob;
+	since: number; // when it began to wait for a sender
+	maxJobs: number; // the limit for its statement, which each rollback halves
+}
+
+// Mock timers replace the module's functions, so capture the real ones.
+const { setTimeout, clearTimeout } = timers;
 
 const USUAL_SENDERS = 2;
 const MAX_WAIT_MS = 10; // a call that has waited this long for a sender starts another
@@ -61,9 +69,7 @@ class Lane {
 	#pool;
 	#onIdle;
 	#senders = 0;
-	#connecting = 0; // how many of the senders are waiting for a client
 	#pending: Call[] = [];
-	#halves: Call[][] = []; // the parts of statements that were rolled back
 	#timer?: NodeJS.Timeout; // set while calls are waiting for a sender
 
 	constructor(pool: Pool, onIdle: () => void) {
@@ -84,43 +90,41 @@ class Lane {
 	}
 
 	#limitWait(): void {
-		const onLate = () => {
-			this.#timer = undefined;
-			if (this.#pool.ending) return;
-			if (this.#connecting === 0) this.#startSender([]);
-			this.#limitWait();
-		};
-		this.#timer ??= inBaseContext(() => setTimeout(onLate, MAX_WAIT_MS).unref());
+		this.#timer ??= inBaseContext(() => setTimeout(() => this.#onLate(), MAX_WAIT_MS).unref());
 	}
 
-	get #hasWaitingCalls(): boolean {
-		return this.#pending.length > 0 || this.#halves.length > 0;
+	#onLate(): void {
+		const { ending, idleCount, options } = this.#pool;
+		const timeout = options.connectionTimeoutMillis;
+		this.#timer = undefined;
+		if (timeout && idleCount === 0) this.#expire(performance.now() - timeout);
+		if (this.#pending.length === 0) return;
+		if (!ending && this.#senders < options.max) this.#startSender([]);
+		if (!ending || timeout) this.#limitWait();
+	}
+
+	// Fails the calls that have waited since the cutoff, with the message that pool.query() uses.
+	#expire(cutoff: number): void {
+		this.#pending = this.#pending.filter(({ since, reject }) => {
+			if (since <= cutoff) reject(new Error('timeout exceeded when trying to connect'));
+			return since > cutoff;
+		});
 	}
 
 	// Removes and returns the calls for the next statement.
 	#take(): Call[] {
-		let [jobs, bytes] = [0, 0];
-		for (const { job } of this.#pending) {
+		let [jobs, bytes, limit] = [0, 0, MAX_JOBS];
+		for (const { job, maxJobs } of this.#pending) {
 			bytes += Buffer.byteLength(job[1]) + Buffer.byteLength(job[3] ?? '');
-			if (jobs === MAX_JOBS || (jobs > 0 && bytes > MAX_BYTES)) break;
+			limit = Math.min(limit, maxJobs);
+			if (jobs >= limit || (jobs > 0 && bytes > MAX_BYTES)) break;
 			jobs++;
 		}
-		const batch = this.#halves.pop() ?? this.#pending.splice(0, jobs);
-		if (!this.#hasWaitingCalls) {
+		if (jobs === this.#pending.length) {
 			clearTimeout(this.#timer);
 			this.#timer = undefined;
 		}
-		return batch;
-	}
-
-	async #connect(): Promise<PoolClient> {
-		this.#connecting++;
-		try {
-			// A statement rejects with the same error that the client emits.
-			return (await this.#pool.connect()).on('error', ignore);
-		} finally {
-			this.#connecting--;
-		}
+		return this.#pending.splice(0, jobs);
 	}
 
 	// Sends one statement, on the given client or a new one, and then continues with the next.
@@ -128,37 +132,41 @@ class Lane {
 	// after pool.end(), and another sender may still be able to send them.
 	async #send(own: Call[], held: PoolClient | null): Promise<void> {
 		let [batch, client] = [own, held];
+		const start = performance.now();
 		try {
-			try {
-				client ??= await this.#connect();
-			} finally {
-				if (batch.length === 0) batch = this.#take();
-			}
+			// A statement rejects with the same error that the client emits.
+			client ??= (await this.#pool.connect()).on('error', ignore);
+			if (batch.length === 0) batch = this.#take();
 			const ids = await insertJobs(
 				client,
 				batch.map(({ job }) => job),
 			);
 			batch.forEach((call, i) => call.resolve(ids[i]));
 		} catch (error) {
+			// As with pool.query(), a failed checkout fails one call, which has waited for all of it.
+			if (client === null && batch.length === 0 && this.#pending[0]?.since <= start)
+				batch = this.#pending.splice(0, 1);
 			const isRolledBack = client !== null && ROLLED_BACK.test(sqlstate(error));
 			if (isRolledBack && batch.length > 1) {
-				const half = batch.length >> 1;
-				this.#halves.push(batch.slice(half), batch.slice(0, half));
+				const retry = { since: performance.now(), maxJobs: Math.ceil(batch.length / 2) };
+				this.#pending.unshift(...batch.map((call) => ({ ...call, ...retry })));
 				this.#limitWait();
 			} else for (const call of batch) call.reject(error);
 			if (!isRolledBack) client = release(client, true);
 		}
 		// The callers that we have just answered often enqueue again, and can then stay together.
-		if (batch.length > 1) await setImmediate();
+		// Unlike setImmediate(), this works even if timers were mocked before jobq was loaded.
+		if (batch.length > 1) await scheduler.yield();
 		inBaseContext(() => this.#continue(client));
 	}
 
 	// Keeps the client while there are calls to send, so that pool.end() waits for them. Unless the
-	// pool is ending, anyone who is waiting for a client goes first.
+	// pool is ending, anyone who is waiting for a client goes first. If it is, a sender without a
+	// client leaves the calls to the others.
 	#continue(held: PoolClient | null): void {
-		const hasCalls = this.#hasWaitingCalls;
-		const mustYield = this.#pool.waitingCount > 0 && !this.#pool.ending;
-		const client = !hasCalls || mustYield ? release(held, false) : held;
+		const { ending, waitingCount } = this.#pool;
+		const hasCalls = this.#pending.length > 0 && !(ending && !held && this.#senders > 1);
+		const client = !hasCalls || (waitingCount > 0 && !ending) ? release(held, false) : held;
 		if (hasCalls) void this.#send([], client);
 		else if (--this.#senders === 0) this.#onIdle();
 	}
@@ -171,14 +179,21 @@ function release(client: PoolClient | null, isBroken: boolean): null {
 
 const lanesByPool = new WeakMap<Pool, Map<string, Lane>>();
 
+// pg's Pool inherits query() from pg-pool, where it is a method. A wrapper that was installed there
+// before jobq was loaded is a function instead.
+const { query: inheritedQuery } = Object.getPrototypeOf(Pool.prototype) as Pool;
+const plainQuery = /^query\b/.test(Function.prototype.toString.call(inheritedQuery))
+	? inheritedQuery
+	: null;
+
 // Returns whether db is a plain pg pool. Anything else could give each caller its own role or
 // transaction, and a pool of one connection keeps its statements in order.
 export function canShare(db: Connection): db is Pool {
 	return (
 		db instanceof Pool &&
-		db.query === Pool.prototype.query &&
+		db.query === plainQuery &&
 		db.connect === Pool.prototype.connect &&
-		db.listenerCount('acquire') === 0 &&
+		(db.options.Client ?? Client) === Client &&
 		db.options.max > 1 &&
 		!db.ending
 	);
@@ -188,10 +203,9 @@ export function canShare(db: Connection): db is Pool {
 // commit, so they share only with each other.
 export function enqueueShared(pool: Pool, job: NewJob, inGroup: boolean): Promise<SqlValue> {
 	const key = `${inGroup} ${job[0]}`;
-	const lanes = lanesByPool.get(pool) ?? new Map<string, Lane>();
-	const lane = lanes.get(key) ?? new Lane(pool, () => lanes.delete(key));
-	lanesByPool.set(pool, lanes.set(key, lane));
+	const lanes = lanesByPool.getOrInsertComputed(pool, () => new Map());
+	const lane = lanes.getOrInsertComputed(key, () => new Lane(pool, () => lanes.delete(key)));
 	return new Promise((resolve, reject) => {
-		lane.add({ job, resolve, reject });
+		lane.add({ job, resolve, reject, since: performance.now(), maxJobs: MAX_JOBS });
 	});
 }
