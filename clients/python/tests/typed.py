@@ -8,7 +8,9 @@ import json
 from typing import Any, assert_type
 
 import psycopg
-from sqlalchemy.ext.asyncio import AsyncSession
+from psycopg_pool import AsyncConnectionPool, ConnectionPool
+from sqlalchemy import Engine
+from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
 from sqlalchemy.orm import Session
 
 import jobq
@@ -35,6 +37,20 @@ def produce(db: psycopg.Connection, session: Session) -> None:
 async def produce_async(db: psycopg.AsyncConnection, session: AsyncSession) -> None:
     assert_type(await send_mail.enqueue(db, Mail("ada"), delay="1 hour"), int)
     assert_type(await send_mail.enqueue_many(session, [Mail("ada")]), list[int])
+
+
+def use_pools(pool: ConnectionPool, engine: Engine) -> None:
+    assert_type(send_mail.enqueue(pool, Mail("ada")), int)
+    assert_type(send_mail.enqueue(engine, Mail("ada")), int)
+    assert_type(jobq.wait_job(pool, 1), jobq.JobInfo | None)
+    assert_type(next(jobq.list_jobs(engine, "mail")), jobq.JobInfo)
+
+
+async def use_async_pools(pool: AsyncConnectionPool, engine: AsyncEngine) -> None:
+    assert_type(await send_mail.enqueue(pool, Mail("ada")), int)
+    assert_type(await send_mail.enqueue(engine, Mail("ada")), int)
+    assert_type(await jobq.wait_job(pool, 1), jobq.JobInfo | None)
+    assert_type(await anext(jobq.list_jobs(engine, "mail")), jobq.JobInfo)
 
 
 async def forget_await(db: psycopg.AsyncConnection, session: AsyncSession) -> None:

@@ -14,7 +14,7 @@ import psycopg
 from . import _text
 from ._client.definition import Definition
 from ._db import drivers
-from ._db.drivers import AsyncConnection
+from ._db.drivers import AsyncDatabase
 from ._db.url import Url, conninfo
 from ._job.job import Job
 from ._job.middleware import build_chain
@@ -44,7 +44,7 @@ class _QuietWorker(Worker):
 
 @overload
 def enqueued[P](  # type: ignore[overload-overlap]
-    db: AsyncConnection, job: Definition[P], queue: str | None = None
+    db: AsyncDatabase, job: Definition[P], queue: str | None = None
 ) -> Coroutine[Any, Any, list[P]]: ...
 @overload
 def enqueued[P](db: object, job: Definition[P], queue: str | None = None) -> list[P]: ...
@@ -55,7 +55,7 @@ def enqueued[P](db: object, job: Definition[P], queue: str | None = None) -> Any
     stored, without running middleware.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job: The job definition.
         queue: The queue or pattern to inspect. Defaults to the definition's.
     """
@@ -78,7 +78,7 @@ def enqueued[P](db: object, job: Definition[P], queue: str | None = None) -> Any
 
 @overload
 def run_all(  # type: ignore[overload-overlap]
-    db: AsyncConnection,
+    db: AsyncDatabase,
     jobs: JobSources,
     ahead: Interval | None = None,
     *,
@@ -101,14 +101,14 @@ def run_all(
     Given a URL, it starts a temporary worker. Given a connection, it runs jobs one at a time inside
     your transaction, which you must then roll back. That also requires a test database.
     Transactional handlers then receive your connection, bulk handlers get one job per call, and
-    schedules do not fire.
+    schedules do not fire. Given a pool or an engine, it also runs them one at a time, but commits.
 
     The definitions' middleware runs too. On a connection, sync handlers run in the test's thread,
     except under Django.
 
     Args:
-        db: A URL or your test's connection. Await the call for an async connection. In an async
-            test with a URL, use `run_all_async`.
+        db: A URL, or your test's connection, session, pool or engine. If it is async, await the
+            call. In an async test with a URL, use `run_all_async`.
         jobs: The job definitions to run, or modules that contain them.
         ahead: How far to advance jobq's clock, such as `"2 days"`. By default, the clock does not
             move.

@@ -17,6 +17,6 @@ def adopt(db: object) -> Awaitable[None] | None:
     It fails with SQLSTATE 42501 unless your role is the database owner or a superuser.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
     """
     return drivers.run_query(db, "SELECT jobq.adopt()::text", [], lambda rows: None)

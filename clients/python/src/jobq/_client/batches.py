@@ -12,7 +12,7 @@ from collections.abc import (
 from typing import Any, overload
 
 from .._db import drivers
-from .._db.drivers import AsyncConnection, QueryPlan, Rows
+from .._db.drivers import AsyncDatabase, QueryPlan, Rows
 from .._db.values import to_sql_param
 from .._job.dropped_result import WithoutResult, guard_result
 from .._literals import MemberState
@@ -69,7 +69,7 @@ class _DroppedBatchMember(WithoutResult, BatchMember):
 
 @overload
 def close_batch(  # type: ignore[overload-overlap]
-    db: AsyncConnection, batch: int
+    db: AsyncDatabase, batch: int
 ) -> Coroutine[Any, Any, bool]: ...
 @overload
 def close_batch(db: object, batch: int) -> bool: ...
@@ -78,7 +78,7 @@ def close_batch(db: object, batch: int) -> Any:
     """Closes a batch, so that its callback job starts once all members have completed.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         batch: The ID from `open_batch`.
 
     Returns:
@@ -94,7 +94,7 @@ def get_batch(db: object, batch: int) -> BatchInfo | Awaitable[BatchInfo | None]
     """Counts a batch's members by state. The call reads every member.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         batch: The ID from `open_batch`, which is `job.id` in the callback.
 
     Returns:
@@ -115,7 +115,7 @@ def list_batch_members(
     """Iterates over a batch's members and their results in ID order, fetching pages as needed.
 
     Args:
-        db: The connection or session to use. With an async connection, iterate with `async for`.
+        db: A connection, session, pool or engine. If it is async, iterate with `async for`.
         batch: The ID from `open_batch`, which is `job.id` in the callback. An unknown batch has no
             members.
     """

@@ -19,7 +19,7 @@ from typing import Any, Concatenate, Protocol, cast, overload
 
 from .._checks import validate_keywords
 from .._db import drivers
-from .._db.drivers import AsyncConnection, QueryPlan
+from .._db.drivers import AsyncDatabase, QueryPlan
 from .._db.sql_arguments import named_arguments, option_sql_type
 from .._db.values import to_sql_param
 
@@ -41,7 +41,7 @@ UNSET = Unset()
 class SyncOrAsyncFunction[**A, T](Protocol):
     @overload
     def __call__(
-        self, db: AsyncConnection, /, *args: A.args, **kwargs: A.kwargs
+        self, db: AsyncDatabase, /, *args: A.args, **kwargs: A.kwargs
     ) -> Coroutine[Any, Any, T]: ...
     @overload
     def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> T: ...
@@ -50,7 +50,7 @@ class SyncOrAsyncFunction[**A, T](Protocol):
 class IteratorFunction[**A, T](Protocol):
     @overload
     def __call__(  # type: ignore[overload-overlap]
-        self, db: AsyncConnection, /, *args: A.args, **kwargs: A.kwargs
+        self, db: AsyncDatabase, /, *args: A.args, **kwargs: A.kwargs
     ) -> AsyncIterator[T]: ...
     @overload
     def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> Iterator[T]: ...

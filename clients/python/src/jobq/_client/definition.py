@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, Protocol, Unpack
 
 from .._checks import as_list, check_function, check_options, check_type, validate_keywords
 from .._db import drivers
-from .._db.drivers import AsyncConnection, QueryPlan, Rows
+from .._db.drivers import AsyncDatabase, QueryPlan, Rows
 from .._db.json import as_stored
 from .._db.sql_arguments import encode_job_options, non_null_arguments
 from .._db.value_check import Mode, to_jsonb
@@ -358,7 +358,7 @@ class Definition[P](BaseDefinition[P]):
 
     @overload
     def enqueue(  # type: ignore[overload-overlap]
-        self, db: AsyncConnection, payload: P, **options: Unpack[Options]
+        self, db: AsyncDatabase, payload: P, **options: Unpack[Options]
     ) -> Coroutine[Any, Any, int]: ...
     @overload
     def enqueue(self, db: object, payload: P, **options: Unpack[Options]) -> int: ...
@@ -366,14 +366,15 @@ class Definition[P](BaseDefinition[P]):
     def enqueue(self, db: object, payload: P, **options: Any) -> Any:
         """Adds a job to the queue.
 
-        If `db` is in a transaction, the job commits or rolls back with it. Requires the `enqueue`
-        privilege. The first enqueue creates the queue, if your role may create queues.
+        If `db` is in a transaction, the job commits or rolls back with it. On a pool or an engine,
+        it is committed when the call returns. Requires the `enqueue` privilege. The first enqueue
+        creates the queue, if your role may create queues.
 
         The payload must survive a round trip through JSON, or it is rejected. See `job` for the
         supported types.
 
         Args:
-            db: The connection or session to use. With an async connection, await the result.
+            db: A connection, session, pool or engine. If it is async, await the result.
             payload: The job's input, stored as JSON.
             **options: Overrides the definition's options. See `Options` for `delay`, `priority`,
                 `unique_key` and the others.
@@ -393,7 +394,7 @@ class Definition[P](BaseDefinition[P]):
 
     @overload
     def enqueue_many(  # type: ignore[overload-overlap]
-        self, db: AsyncConnection, payloads: Iterable[P], **options: Unpack[ManyOptions]
+        self, db: AsyncDatabase, payloads: Iterable[P], **options: Unpack[ManyOptions]
     ) -> Coroutine[Any, Any, list[int]]: ...
     @overload
     def enqueue_many(
@@ -407,7 +408,7 @@ class Definition[P](BaseDefinition[P]):
         `enqueue` apply.
 
         Args:
-            db: The connection or session to use. With an async connection, await the result.
+            db: A connection, session, pool or engine. If it is async, await the result.
             payloads: One payload per job.
             **options: Options for all jobs, or lists with one value per job. See `ManyOptions`.
 
@@ -422,7 +423,7 @@ class Definition[P](BaseDefinition[P]):
 
     @overload
     def open_batch(  # type: ignore[overload-overlap]
-        self, db: AsyncConnection, payload: P, **options: Unpack[Options]
+        self, db: AsyncDatabase, payload: P, **options: Unpack[Options]
     ) -> Coroutine[Any, Any, int]: ...
     @overload
     def open_batch(self, db: object, payload: P, **options: Unpack[Options]) -> int: ...
@@ -434,7 +435,7 @@ class Definition[P](BaseDefinition[P]):
         starts once the batch is closed and all members have completed.
 
         Args:
-            db: The connection or session to use. With an async connection, await the result.
+            db: A connection, session, pool or engine. If it is async, await the result.
             payload: The job's input, stored as JSON.
             **options: Enqueue options for the callback job.
 
@@ -448,7 +449,7 @@ class Definition[P](BaseDefinition[P]):
     @overload
     def schedule(  # type: ignore[overload-overlap]
         self,
-        db: AsyncConnection,
+        db: AsyncDatabase,
         cron: str,
         payload: P,
         name: str | None = None,
@@ -477,7 +478,7 @@ class Definition[P](BaseDefinition[P]):
         22023.
 
         Args:
-            db: The connection or session to use. With an async connection, await the result.
+            db: A connection, session, pool or engine. If it is async, await the result.
             cron: Five cron fields, as in `"30 2 * * mon-fri"`, or a form such as
                 `"every 30 seconds"`.
             payload: The job's input, stored as JSON.

@@ -5,7 +5,7 @@ from typing import Any, overload
 
 from .. import _text
 from .._db import drivers
-from .._db.drivers import AsyncConnection, QueryPlan, Rows
+from .._db.drivers import AsyncDatabase, QueryPlan, Rows
 from .._db.queue_settings import QueueOptions, ensure_queue
 from .._db.sql_arguments import encode_job_options, non_null_arguments
 from .._db.value_check import encode_signal, to_jsonb
@@ -127,7 +127,7 @@ def _call_creating_queue(
 
 @overload
 def signal(  # type: ignore[overload-overlap]
-    db: AsyncConnection,
+    db: AsyncDatabase,
     job_id: int | None,
     name: str,
     payload: object = True,
@@ -159,7 +159,7 @@ def signal(
     SQLSTATE 42501.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_id: The job ID.
         name: The signal name.
         payload: Any JSON value except `None`, which means a timeout to the job. Without one, the

@@ -17,7 +17,7 @@ def pause_group(db: object, queue: str, group_key: Key) -> Awaitable[None] | Non
     your role may create queues.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: The queue name.
         group_key: The group key.
     """
@@ -32,7 +32,7 @@ def resume_group(db: object, queue: str, group_key: Key) -> Awaitable[None] | No
     If a dead job is blocking the group, use `unblock_group`.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: The queue name.
         group_key: The group key.
     """
@@ -48,7 +48,7 @@ def unblock_group(
     The call fails with SQLSTATE 55000 if the group is not blocked.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: The queue name.
         group_key: The group key.
         head: `"retry"` (the default) runs the dead job again first. `"skip"` leaves it dead and

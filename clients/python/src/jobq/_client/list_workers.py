@@ -48,7 +48,7 @@ def list_workers(
     A worker that has crashed stays in the list as `"silent"` for an hour.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: Only list this queue's workers. Defaults to all queues that your role can monitor.
     """
     values = [] if queue is None else [to_sql_param("queue", queue, "text")]

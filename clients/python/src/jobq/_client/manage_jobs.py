@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Itera
 from typing import Any, overload
 
 from .._checks import check_choice, check_type
-from .._db import drivers
-from .._db.drivers import AsyncConnection, QueryPlan, Rows
+from .._db import drivers, polling
+from .._db.drivers import AsyncDatabase, QueryPlan, Rows
 from .._db.sql_arguments import non_null_arguments
 from .._db.value_check import to_jsonb
 from .._db.values import Key, Time, to_sql_param
@@ -165,7 +165,7 @@ def get_job(db: object, job_id: int) -> JobInfo | Awaitable[JobInfo | None] | No
     """Fetches a job's state, progress, result and errors.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_id: The job ID.
 
     Returns:
@@ -182,7 +182,7 @@ def find_job(db: object, queue: str, unique_key: Key) -> int | Awaitable[int | N
     That job may already have been deleted from the history.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: The queue name.
         unique_key: The key that the job was enqueued with.
 
@@ -200,11 +200,14 @@ def wait_job(
 ) -> JobInfo | Awaitable[JobInfo | None] | None:
     """Waits until a job is completed, dead, cancelled or expired.
 
-    The job cannot start until the transaction that enqueued it commits, so commit first. This
-    function polls the database. A failed job is returned normally, so check its state.
+    The job cannot start until the transaction that enqueued it commits, so commit first. A failed
+    job is returned normally, so check its state.
+
+    This function polls the database. Between polls, a pool, engine or session holds no connection,
+    and no transaction is open. If `db` is already in a transaction, that stays open.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_id: The job ID.
         timeout: How long to wait, in seconds.
 
@@ -215,7 +218,7 @@ def wait_job(
         TimeoutError: If the job does not finish in time.
     """
     check_type("timeout", timeout, int | float, "a number of seconds")
-    return drivers.run_plan(db, _poll_until_finished(job_id, timeout))
+    return polling.run_plan(db, _poll_until_finished(job_id, timeout))
 
 
 def _timeout_advice(job: JobInfo) -> str:
@@ -266,7 +269,7 @@ def list_jobs(
     repeated, so collect the jobs before you alter them.
 
     Args:
-        db: The connection or session to use. With an async connection, iterate with `async for`.
+        db: A connection, session, pool or engine. If it is async, iterate with `async for`.
         queue: The queue name.
         state: Only jobs in this state: `"ready"`, `"delayed"`, `"suspended"`, `"pending"`,
             `"active"`, `"dead"`, `"completed"`, `"cancelled"`, `"expired"`, or `"finished"` for the
@@ -308,7 +311,7 @@ def list_jobs_page(
     """Fetches one page of `list_jobs`, for pagination in an API or web page.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: The queue name.
         state: Only jobs in this state: `"ready"`, `"delayed"`, `"suspended"`, `"pending"`,
             `"active"`, `"dead"`, `"completed"`, `"cancelled"`, `"expired"`, or `"finished"` for the
@@ -378,7 +381,7 @@ def explain_job(db: object, job_id: int) -> list[Explanation] | Awaitable[list[E
     """Explains why a job is not running, or which worker is running it.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_id: The job ID.
 
     Returns:
@@ -406,7 +409,7 @@ def alter_job(
     if it is running or finished.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_id: The job ID.
         payload: The new payload. It is stored without running middleware. `None` stores a JSON
             null.
@@ -437,7 +440,7 @@ def alter_job(
 # Use explicit overloads, because with @sync_or_async, mypy would widen CancelStatus to str.
 @overload
 def cancel(  # type: ignore[overload-overlap]
-    db: AsyncConnection, job_id: int
+    db: AsyncDatabase, job_id: int
 ) -> Coroutine[Any, Any, CancelStatus]: ...
 @overload
 def cancel(db: object, job_id: int) -> CancelStatus: ...
@@ -453,7 +456,7 @@ def cancel(db: object, job_id: int) -> Any:
     other privileges on the queue gets SQLSTATE 42501.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_id: The job ID.
 
     Returns:
@@ -469,7 +472,7 @@ def retry(db: object, job_id: int) -> bool | Awaitable[bool]:
     """Makes a dead or delayed job ready to run now. For a completed job, use `rerun`.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_id: The job ID.
 
     Returns:
@@ -492,7 +495,7 @@ def rerun(db: object, job_id: int) -> int | Awaitable[int]:
     The call fails if the job is in another state, had dependencies, or no longer has its payload.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_id: The job ID.
 
     Returns:
@@ -518,7 +521,7 @@ def retry_dead_jobs(
     are skipped: see the SQL function `jobq.redrive`. Passing `None` as an option is an error.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: The queue name.
         job_ids: Retry only these jobs. An empty list matches none. Without this option, jobs that
             died over 30 days ago are skipped.
@@ -549,7 +552,7 @@ def delete_jobs(
     """Permanently deletes waiting, dead or finished jobs, including their history.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         job_ids: The job IDs.
 
     Returns:

@@ -59,7 +59,7 @@ def query_jobs(
     completed jobs. To scan a large queue, use `list_jobs`.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queues: The queue names. Unknown queues, and jobs that your role cannot read, are skipped.
         states: Only jobs in these states. Defaults to all states. An empty list matches no jobs.
         attempted: Only jobs whose `attempt` is above 0 (`True`) or is 0 (`False`). Use it to tell

@@ -114,7 +114,7 @@ def get_queue(db: object, name: str) -> QueueInfo | Awaitable[QueueInfo | None] 
     """Fetches a queue's state, job counts and settings.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         name: The queue name.
 
     Returns:
@@ -136,7 +136,7 @@ def list_queues(db: object) -> list[QueueInfo] | Awaitable[list[QueueInfo]]:
     """Returns all queues on which your role has a privilege, sorted by name.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
     """
     sql = f'{_select_queues_sql(_QUEUE_INFO_COLUMNS)} ORDER BY queue COLLATE "C"'
     return drivers.run_query(
@@ -149,7 +149,7 @@ def count_jobs(db: object, queue: str) -> JobCounts | Awaitable[JobCounts]:
     """Counts a queue's jobs by state.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: The queue name.
 
     Returns:
@@ -185,7 +185,7 @@ def create_queue(db: object, name: str, **options: Unpack[QueueOptions]) -> bool
     SQLSTATE 22023.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         name: The queue name, up to 128 bytes. It is case-sensitive, and cannot end with `*`.
         **options: The settings in `QueueOptions`. `None` restores a default, so `rate_limit=None`
             removes the rate limit.
@@ -204,7 +204,7 @@ def pause_queue(db: object, name: str, reason: str | None = None) -> Awaitable[N
     create queues.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         name: The queue name.
         reason: A note for operators, which `get_queue` returns.
     """
@@ -216,7 +216,7 @@ def resume_queue(db: object, name: str) -> Awaitable[None] | None:
     """Lets workers claim a paused queue's jobs again, and clears its cool-down.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         name: The queue name.
     """
     return call_if_queue_exists(db, "resume_queue", name, lambda result: None)
@@ -236,7 +236,7 @@ def purge_queue(
     is an error.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         queue: The queue name.
         states: The states to purge: `"ready"`, `"delayed"`, `"suspended"`, `"pending"`, `"dead"`,
             `"lost"` (records of lost jobs) or `"completed"`, which includes cancelled and expired
@@ -259,7 +259,7 @@ def drop_queue(db: object, name: str, *, force: bool = False) -> bool | Awaitabl
     if the queue has such jobs (SQLSTATE 55006) or schedules (2BP01).
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         name: The queue name.
         force: Whether to delete a queue that is still in use. Defaults to `False`.
 

@@ -99,7 +99,7 @@ def list_schedules(
     """Iterates over the schedules that your role can read, sorted by name.
 
     Args:
-        db: The connection or session to use. With an async connection, iterate with `async for`.
+        db: A connection, session, pool or engine. If it is async, iterate with `async for`.
         queue: Only list this queue's schedules. Defaults to all queues.
     """
     values = [] if queue is None else [to_sql_param("queue", queue, "text")]
@@ -124,7 +124,7 @@ def unschedule(db: object, name: str) -> bool | Awaitable[bool]:
     """Deletes a schedule. Jobs that it has already enqueued remain.
 
     Args:
-        db: The connection or session to use. With an async connection, await the result.
+        db: A connection, session, pool or engine. If it is async, await the result.
         name: The schedule's name, which is the job name unless you chose another.
 
     Returns:

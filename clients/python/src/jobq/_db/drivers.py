@@ -1,4 +1,6 @@
-"""Runs statements on the application's connection, using any supported driver or ORM.
+"""Runs statements on the application's connection or pool, using any supported driver or ORM.
+
+On a pool or an engine, each statement checks out a connection and commits.
 
 Drivers are detected by duck typing, so that we don't have to import them.
 """
@@ -18,12 +20,30 @@ Rows = Sequence[Sequence[Any]]
 # A generator that yields either a statement and its parameters (and is sent the result rows), or a
 # number of seconds to sleep.
 type QueryPlan[T] = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
+# Runs a statement, given `db`, the SQL and its parameters.
+type Fetch[T] = Callable[[Any, str, Sequence[str | None]], T]
 
 
 class AsyncConnection(Protocol):
-    """An async connection or session."""
+    """An async connection or session, or an asyncpg pool."""
 
     async def execute(self, *args: Any, **kwargs: Any) -> Any: ...
+
+
+class AsyncPool(Protocol):
+    """An async psycopg pool."""
+
+    async def getconn(self) -> Any: ...
+
+
+class AsyncEngine(Protocol):
+    """An async SQLAlchemy engine."""
+
+    @property
+    def sync_engine(self) -> object: ...
+
+
+type AsyncDatabase = AsyncConnection | AsyncPool | AsyncEngine
 
 
 @functools.lru_cache(maxsize=1000)
@@ -53,8 +73,22 @@ def _named_params(values: Sequence[str | None]) -> dict[str, str | None]:
     return {f"p{n}": value for n, value in enumerate(values, 1)}
 
 
+def _is_pool(db: Any) -> bool:
+    """Whether `db` is a SQLAlchemy engine or a psycopg pool. An asyncpg pool runs statements."""
+    # psycopg2's pools have getconn() too. A proxy that accepts any attribute name has cursor().
+    is_psycopg = hasattr(db, "getconn") and hasattr(db, "connection")
+    return (is_psycopg or hasattr(db, "raw_connection")) and not hasattr(db, "cursor")
+
+
+def _check_out(pool: Any) -> Any:
+    """Returns a context manager that yields one of the pool's connections, and then commits."""
+    return pool.connection() if hasattr(pool, "getconn") else pool.begin()
+
+
 def is_async(db: Any) -> bool:
-    """Whether `db` is an async connection or session."""
+    """Whether calls on `db` must be awaited."""
+    if _is_pool(db):
+        return hasattr(db, "sync_engine") or inspect.iscoroutinefunction(getattr(db, "close", None))
     # Be conservative: a false positive creates a coroutine that is never awaited, while a false
     # negative at least raises an error. We ignore __aenter__, because proxies such as Flask's
     # define every special method. We check commit() as well as execute(), because a decorator can
@@ -67,6 +101,8 @@ def is_async(db: Any) -> bool:
 
 def in_transaction(db: Any) -> bool:
     """Whether statements on this connection run in a transaction rather than in autocommit."""
+    if _is_pool(db):
+        return False
     for name in ("is_in_transaction", "in_transaction"):  # asyncpg, SQLAlchemy
         if hasattr(db, name):
             return bool(getattr(db, name)())
@@ -80,14 +116,24 @@ def _is_sqlalchemy(db: Any) -> bool:
 
 
 def check_connection(db: object) -> None:
-    """Raises TypeError unless `db` is a supported connection or session."""
+    """Raises TypeError unless `db` is a supported connection, session, pool or engine."""
     # psycopg and Django have cursor(), as do other drivers that take %s. asyncpg has fetchrow().
-    if not (hasattr(db, "cursor") or hasattr(db, "fetchrow") or _is_sqlalchemy(db)):
-        raise TypeError(
-            f"the first argument must be a database connection, not {type(db).__name__}. Pass a"
-            " psycopg or asyncpg connection, a SQLAlchemy connection or session, or"
-            " django.db.connection"
+    if hasattr(db, "cursor") or hasattr(db, "fetchrow") or _is_pool(db) or _is_sqlalchemy(db):
+        return
+    if hasattr(db, "class_") and hasattr(db, "begin"):
+        # If we accepted it, `Session` in place of `session` would silently lose atomicity.
+        advice = (
+            "Pass the session, so that the call commits or rolls back with your other changes, or"
+            " the engine, so that it commits by itself"
         )
+    else:
+        advice = (
+            "Pass a psycopg or asyncpg connection or pool, a SQLAlchemy session, connection or"
+            " engine, or django.db.connection"
+        )
+    raise TypeError(
+        f"the first argument must be a database connection, not {type(db).__name__}. {advice}"
+    )
 
 
 def _sqlalchemy_execute(db: Any, sql: str, values: Sequence[str | None]) -> Any:
@@ -141,6 +187,9 @@ def _decode_rows(rows: Rows) -> Rows:
 
 
 async def _execute_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
+    if _is_pool(db):
+        async with _check_out(db) as connection:
+            return await _execute_async(connection, sql, values)
     if _is_sqlalchemy(db):
         result = await _sqlalchemy_execute(db, sql, values)
         return result.all() if result.returns_rows else []
@@ -152,6 +201,9 @@ async def _execute_async(db: Any, sql: str, values: Sequence[str | None]) -> Any
 
 
 def _execute_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
+    if _is_pool(db):
+        with _check_out(db) as connection:
+            return _execute_sync(connection, sql, values)
     if _is_sqlalchemy(db):
         result = _sqlalchemy_execute(db, sql, values)
         return result.all() if result.returns_rows else []
@@ -161,7 +213,7 @@ def _execute_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
         return cursor.fetchall() if _returns_rows(sql) else []
 
 
-async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
+async def fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
     try:
         try:
             return _decode_rows(await _execute_async(db, sql, values))
@@ -173,7 +225,7 @@ async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
         raise
 
 
-def _fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
+def fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
     if isinstance(db, Connection):  # our internal connection class
         return db.query(format_placeholders(sql, "$#"), *values)
     try:
@@ -195,10 +247,10 @@ def run_query[T](
     With an async connection, it returns an awaitable instead.
     """
     if not is_async(db):
-        return read(_fetch_sync(db, sql, values))
+        return read(fetch_sync(db, sql, values))
 
     async def run_async() -> T:
-        return read(await _fetch_async(db, sql, values))
+        return read(await fetch_async(db, sql, values))
 
     return run_async()
 
@@ -245,20 +297,25 @@ def _check_arguments(
         raise TypeError(f"wrong arguments: call {usage}. Pass any options by keyword") from None
 
 
-def run_plan[T](db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
+def run_plan[T](
+    db: Any,
+    plan: QueryPlan[T],
+    fetch_sync: Fetch[Rows] = fetch_sync,
+    fetch_async: Fetch[Awaitable[Rows]] = fetch_async,
+) -> T | Awaitable[T]:
     """Drives a query plan to completion and returns its result.
 
     Errors are thrown into the generator. This lets sync and async connections share the same code.
     """
     if is_async(db):
-        return _run_plan_async(db, plan)
+        return _run_plan_async(db, plan, fetch_async)
     try:
         step = next(plan)
         while True:
             rows: Rows = []
             try:
                 if isinstance(step, tuple):
-                    rows = _fetch_sync(db, *step)
+                    rows = fetch_sync(db, *step)
                 else:
                     time.sleep(step)
             except BaseException as error:
@@ -269,14 +326,14 @@ def run_plan[T](db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
         return stop.value  # type: ignore[no-any-return]
 
 
-async def _run_plan_async[T](db: Any, plan: QueryPlan[T]) -> T:
+async def _run_plan_async[T](db: Any, plan: QueryPlan[T], fetch_async: Fetch[Awaitable[Rows]]) -> T:
     try:
         step = next(plan)
         while True:
             rows: Rows = []
             try:
                 if isinstance(step, tuple):
-                    rows = await _fetch_async(db, *step)
+                    rows = await fetch_async(db, *step)
                 else:
                     await asyncio.sleep(step)
             except BaseException as error:
