@@ -298,3 +298,46 @@ def test_definition_for_a_pattern_needs_a_queue_to_enqueue(db, queue, call):
     with pytest.raises(ValueError, match=r'to the pattern "q\*"'):
         ENQUEUES[call](db, send)
     ENQUEUES[call](db, send, queue=queue)
+
+
+def test_a_handler_without_parameters_needs_no_payload(db, queue, jobs):
+    @jobq.job(queue=queue)
+    def sweep():
+        return "sync"
+
+    @jobq.job(queue=queue)
+    async def vacuum(*, result="async"):
+        return result
+
+    assert sweep.perform() == "sync"
+    sweep.enqueue(db)
+    vacuum.enqueue(db, priority=1)
+    jobq.close_batch(db, sweep.open_batch(db))
+    db.execute("SELECT jobq.enqueue(%s, '{}', name => 'vacuum')", [queue])
+    with working(sweep, vacuum):
+        assert jobs.states() == ["completed"] * 4
+    assert jobs.column("result") == ["sync", "async"] * 2
+    with db.transaction(force_rollback=True):
+        sweep.schedule(db, "@daily", name=queue)
+        assert queue in [schedule.name for schedule in jobq.list_schedules(db)]
+    with pytest.raises(TypeError, match="no parameter to receive payload"):
+        sweep.enqueue(db, {"days": 3})
+    with pytest.raises(TypeError, match='unsupported parameter "options"'):
+        jobq.job(queue=queue)(lambda **options: None)
+
+
+def test_perform_takes_an_attempt_number():
+    seen = []
+
+    @jobq.job(queue="unused")
+    def report(again: bool, context: jobq.Job[bool]):
+        seen.append((context.attempt, context.max_attempts, context.is_last_attempt))
+        if again:
+            context.continue_as_new(False)
+
+    report.perform(False)
+    report.perform(False, attempt=3)
+    report.perform(True, attempt=2, max_attempts=5)
+    assert seen == [(1, 1, True), (3, 3, True), (2, 5, False), (1, 5, False)]
+    with pytest.raises(ValueError, match="cannot exceed max_attempts"):
+        report.perform(False, attempt=3, max_attempts=2)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import json
+from collections.abc import Coroutine
 from typing import Any, assert_type
 
 import psycopg
@@ -27,7 +28,7 @@ async def send_mail(mail: Mail, job: jobq.Job) -> None: ...
 
 
 def produce(db: psycopg.Connection, session: Session) -> None:
-    assert_type(send_mail, jobq.Definition[Mail])
+    assert_type(send_mail, jobq.Definition[Mail, Coroutine[Any, Any, None]])
     assert_type(send_mail.enqueue(db, Mail("ada"), delay="1 hour"), int)
     assert_type(send_mail.enqueue_many(session, [Mail("ada")]), list[int])
     send_mail.enqueue(db, {"to": "ada"})  # type: ignore[call-overload]
@@ -121,3 +122,62 @@ async def steps(job: jobq.Job) -> None:
     assert_type(await job.step("now", now), datetime.datetime)
     assert_type(await job.step("sync", datetime.datetime.now), Any)
     assert_type(job.step("untyped", lambda: json.loads("1")), Any)
+
+
+@jobq.job(queue="mail")
+async def count_words(mail: Mail) -> int | jobq.Snooze:
+    return 1
+
+
+@jobq.job(queue="mail")
+def render(mail: Mail) -> str:
+    return ""
+
+
+@jobq.job(queue="mail")
+def without_return_type(mail: Mail):  # type: ignore[no-untyped-def]
+    return ""
+
+
+@jobq.job(queue="mail")
+async def clean_up() -> int:
+    return 1
+
+
+@jobq.job(queue="mail")
+async def parent(mail: Mail, job: jobq.Job[Mail]) -> int:
+    assert_type(await job.run("a", count_words, mail), int)
+    assert_type(await job.run("a", count_words, mail, returns=float), float)
+    assert_type(await job.run("a", clean_up, None), int)
+    assert_type(await job.run_many("a", count_words, [mail]), list[int])
+    assert_type(await (await job.start("a", count_words, mail)).result(), int)
+    assert_type(await job.run("a", render, mail), Any)
+    await job.run("a", count_words, "ada")  # type: ignore[misc]
+    job.run("a", count_words, mail)  # type: ignore[unused-coroutine]
+    if mail.to:
+        await job.continue_as_new("ada")  # type: ignore[arg-type]
+    await job.continue_as_new(mail)
+
+
+def sync_parent(mail: Mail, job: jobq.Job) -> None:
+    assert_type(job.run("a", render, mail), Any)
+    assert_type(job.run("a", without_return_type, mail), Any)
+    job.continue_as_new(mail)
+
+
+async def results_and_omitted_payloads(db: psycopg.Connection, session: AsyncSession) -> None:
+    annotated: jobq.Definition[Mail] = render
+    assert_type(annotated.perform(Mail("ada")), Any)
+    assert_type(without_return_type, jobq.Definition[Mail, Any])
+    assert_type(render.perform(Mail("ada"), attempt=2), str)
+    assert_type(await clean_up.perform(), int)
+    assert_type(clean_up.enqueue(db), int)
+    assert_type(await clean_up.enqueue(session, delay="1 hour"), int)
+    assert_type(await clean_up.schedule(session, "@daily"), None)
+    clean_up.enqueue(db, Mail("ada"))  # type: ignore[call-overload]
+    render.enqueue(db)  # type: ignore[call-overload]
+
+
+def sync_parent_of_async_child(mail: Mail, job: jobq.Job) -> None:
+    child: jobq.Definition[Mail] = count_words
+    assert_type(job.run("a", child, mail), Any)

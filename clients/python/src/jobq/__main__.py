@@ -5,6 +5,7 @@ Connects using DATABASE_URL or the PG* environment variables.
 
 import argparse
 import importlib
+import operator
 import os
 import pkgutil
 import re
@@ -136,6 +137,18 @@ def _import_module(parser: argparse.ArgumentParser, name: str) -> ModuleType:
     )
 
 
+def _import_object(parser: argparse.ArgumentParser, name: str) -> Any:
+    """Imports a MODULE:NAME from the command line, or exits with a usage error if there is none."""
+    module_name, colon, attribute = name.partition(":")
+    if not colon:
+        return pkgutil.resolve_name(name)
+    module = _import_module(parser, module_name)
+    try:
+        return operator.attrgetter(attribute)(module)
+    except AttributeError:
+        parser.error(f'module "{module_name}" does not define "{attribute}"')
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="python -m jobq",
@@ -151,13 +164,20 @@ def main() -> None:
         metavar="MODULE:FUNCTION",
         help="middleware to run around every job; repeatable, outermost first",
     )
+    parser.add_argument(
+        "--lifespan",
+        metavar="MODULE:NAME",
+        help="startup and cleanup: a function that returns a context manager, or a FastAPI app",
+    )
     parsed = parser.parse_args()
     sys.path.insert(0, "")
     modules = [_import_module(parser, name) for name in parsed.modules]
-    around_job = [pkgutil.resolve_name(name) for name in parsed.around_job]
+    around_job = [_import_object(parser, name) for name in parsed.around_job]
+    lifespan = None if parsed.lifespan is None else _import_object(parser, parsed.lifespan)
     configure_default_logging()
     url = os.environ.get("DATABASE_URL", "")
-    worker = Worker(url, jobs=modules, around_job=around_job, **worker_options(vars(parsed)))
+    options = worker_options(vars(parsed))
+    worker = Worker(url, jobs=modules, around_job=around_job, lifespan=lifespan, **options)
     # Don't let a SIGTERM that arrives after the worker has stopped kill the process.
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())
     run_command(worker, after_imports=configure_default_logging)

@@ -6,7 +6,17 @@ import inspect
 import json
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, Protocol, Unpack, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    NamedTuple,
+    Protocol,
+    Unpack,
+    cast,
+    get_origin,
+    overload,
+)
 
 from .._checks import as_list, check_function, check_options, check_type, validate_keywords
 from .._db import drivers
@@ -56,22 +66,22 @@ def _count_positional_params(name: str, function: Function, has_tx: bool) -> int
     unsupported += [p for p in positional[1:2] if not _is_job_parameter(p)] + positional[
         3 if has_tx else 2 :
     ]
-    if unsupported or not count:
-        problem = (
-            f'an unsupported parameter "{unsupported[0].name}"' if unsupported else "no parameters"
-        )
+    if not count:  # these would never receive the payload that they seem to expect
+        unsupported += [p for p in parameters if p.kind is p.VAR_KEYWORD]
+    if unsupported:
         raise TypeError(
-            f"handler {name}() has {problem}: a handler takes one payload, optionally followed by"
-            " `job: jobq.Job` and, if tx is set, the connection. To pass several values, use a"
-            " dataclass or dict"
+            f'handler {name}() has an unsupported parameter "{unsupported[0].name}": a handler'
+            " takes one payload, optionally followed by `job: jobq.Job` and, if tx is set, the"
+            " connection. To pass several values, use a dataclass or dict"
         )
     return count
 
 
 def _is_job_parameter(parameter: inspect.Parameter) -> bool:
     annotation = getattr(parameter.annotation, "__forward_arg__", parameter.annotation)
-    named = isinstance(annotation, str) and annotation.split(".")[-1] == "Job"
-    return annotation is Job or named or parameter.name.strip("_") in ("job", "")
+    named = isinstance(annotation, str) and annotation.split("[")[0].split(".")[-1] == "Job"
+    is_job = (get_origin(annotation) or annotation) is Job
+    return is_job or named or parameter.name.strip("_") in ("job", "")
 
 
 def _reject_celery_method(definition: object) -> None:
@@ -93,10 +103,11 @@ class PoolInfo(NamedTuple):
     size_setting: str  # the setting that controls the pool's size, for use in warnings
 
 
-class Definition[P](BaseDefinition[P]):
+class Definition[P, R = Any](BaseDefinition[P, R]):
     """A job definition, created by the `job` or `job_many` decorator.
 
-    Share it between the code that enqueues jobs and the workers that run them.
+    Share it between the code that enqueues jobs and the workers that run them. `P` is the payload
+    type, and `R` is what calling the handler returns, which is a coroutine if it is async.
     """
 
     if not TYPE_CHECKING:  # type checkers should still flag these names as missing
@@ -143,10 +154,10 @@ class Definition[P](BaseDefinition[P]):
         self.backoff = backoff
         self.around_enqueue = middleware.build_chain(around_enqueue)
         self.around_job = middleware.build_chain(around_job)
-        self.codec = PayloadCodec(function, parse)
         self._returns = returns
         self.is_async = inspect.iscoroutinefunction(function)
         self.arity = _count_positional_params(self.name, function, tx is not None)
+        self.codec = PayloadCodec(function, parse, takes_payload=self.arity > 0)
         self.task_options: dict[str, dict[str, Any]] = {}  # of the jobs that `resolve` handles
         self.needs_new_claim = None
         self.bulk = self.resolve = self.on_finished = self.on_begin_failed = None
@@ -175,7 +186,7 @@ class Definition[P](BaseDefinition[P]):
         return self.__wrapped__(*args, **kwargs)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} name={self.name!r} queue={self.queue!r}>"
+        return f"<Definition name={self.name!r} queue={self.queue!r}>"
 
     def result_codec(self, returns: object = None) -> ResultCodec:
         """Internal: returns the codec for this job's result as a child job."""
@@ -193,7 +204,7 @@ class Definition[P](BaseDefinition[P]):
             for name, options in {self.name: self._defaults, **self.task_options}.items()
         }
 
-    def with_middleware(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
+    def with_middleware(self, around_job: Sequence[JobMiddleware]) -> Definition[P, R]:
         """Internal: returns a copy that is wrapped in a worker's middleware."""
         wrapped = copy.copy(self)
         wrapped.around_job = middleware.build_chain(around_job) + self.around_job
@@ -504,15 +515,17 @@ class Definition[P](BaseDefinition[P]):
         *,
         checkpoint: object = None,
         on_checkpoint: Callable[[Any], object] | None = None,
-    ) -> Any:
+        attempt: int = 1,
+        max_attempts: int | None = None,
+    ) -> R:
         """Calls the handler without a database, for unit tests.
 
         Await the result if the handler is async. The payload makes a round trip through JSON, as in
         production. Child jobs run one at a time, middleware is skipped, and handler errors
         propagate to the caller. A returned `Snooze`, `RetryIn` or `Discard` is raised, too.
 
-        Nothing is retried or replayed, so `job.is_last_attempt` is true, and a step's first error
-        raises `StepFailed` in the handler. Use `run_all` to test retries. After
+        Nothing is retried or replayed. By default, `job.is_last_attempt` is true, so a step's first
+        error raises `StepFailed` in the handler. Use `run_all` to test retries. After
         `job.continue_as_new`, the next round starts at once, for up to 1,000 rounds.
 
         Args:
@@ -523,6 +536,8 @@ class Definition[P](BaseDefinition[P]):
                 signal without a payload, pass `True`.
             checkpoint: The initial value of `job.checkpoint`, as if an earlier run had saved it.
             on_checkpoint: Receives each checkpoint that the handler saves.
+            attempt: The value of `job.attempt` in the first round. Defaults to 1.
+            max_attempts: The value of `job.max_attempts`. Defaults to `attempt`.
 
         Returns:
             The handler's result.
@@ -530,10 +545,15 @@ class Definition[P](BaseDefinition[P]):
         Raises:
             ResultDropped: If a worker would drop the result, because JSON would lose its data.
         """
-        value = self.call_in_memory(
-            payload, InMemoryWriter(signals or {}, tx, on_checkpoint), checkpoint
-        )
-        return _await_storable(value) if inspect.isawaitable(value) else _storable(value)
+        check_type("attempt", attempt, int, "an int")
+        check_type("max_attempts", max_attempts, int | None, "an int")
+        writer = InMemoryWriter(signals or {}, tx, on_checkpoint)
+        writer.attempt = attempt
+        writer.max_attempts = attempt if max_attempts is None else max_attempts
+        if not 1 <= attempt <= writer.max_attempts:
+            raise ValueError("attempt must be at least 1, and cannot exceed max_attempts")
+        value = self.call_in_memory(payload, writer, checkpoint)
+        return cast("R", _await_storable(value) if inspect.isawaitable(value) else _storable(value))
 
     def call_in_memory(self, payload: P, writer: InMemoryWriter, checkpoint: object = None) -> Any:
         """Internal: calls the handler for `perform`, and returns its unchecked result."""
@@ -558,7 +578,18 @@ class Definition[P](BaseDefinition[P]):
                 f'job "{self.name}" is still continuing as new after {MAX_ROUNDS} rounds: give it a'
                 " reason to return. If it waits in each round, use run_all() with ahead"
             )
-        run = JobRun(0, "0", self.name, self.queue, as_stored(json.loads(writer.payload)))
+        payload = as_stored(json.loads(writer.payload))
+        attempt = writer.attempt if writer.round == 1 else 1
+        run = JobRun(
+            0,
+            "0",
+            self.name,
+            self.queue,
+            payload,
+            attempt,
+            writer.max_attempts,
+            attempts_used=attempt,
+        )
         run.definition, run.round, run.headers = self, writer.round, writer.headers
         run.priority = self._defaults.get("priority", run.priority)
         run.enqueued_at = time.time_ns() // 1000
@@ -576,11 +607,61 @@ class Definition[P](BaseDefinition[P]):
 
     def handler_arguments(self, run: JobRun, db: object = None) -> tuple[Any, ...]:
         """Internal: builds the handler's arguments."""
+        if self.arity == 0:
+            return ()
         payload = run.payload
         if type(payload) is UnreadableJson:
             raise payload
         payload = self.codec.restore(payload, run.payload_text, run.headers)
         return (payload,) if self.arity == 1 else (payload, Job(run), db)[: self.arity]
+
+
+class _DefinitionWithoutPayload[R](Definition[None, R]):
+    """The definition of a handler without parameters, whose callers can omit the payload."""
+
+    @overload
+    def enqueue(  # type: ignore[overload-overlap]
+        self, db: AsyncDatabase, payload: None = None, **options: Unpack[Options]
+    ) -> Coroutine[Any, Any, int]: ...
+    @overload
+    def enqueue(self, db: object, payload: None = None, **options: Unpack[Options]) -> int: ...
+    def enqueue(self, db: object, payload: None = None, **options: Any) -> Any:
+        return super().enqueue(db, payload, **options)
+
+    @overload
+    def open_batch(  # type: ignore[overload-overlap]
+        self, db: AsyncDatabase, payload: None = None, **options: Unpack[Options]
+    ) -> Coroutine[Any, Any, int]: ...
+    @overload
+    def open_batch(self, db: object, payload: None = None, **options: Unpack[Options]) -> int: ...
+    def open_batch(self, db: object, payload: None = None, **options: Any) -> Any:
+        return super().open_batch(db, payload, **options)
+
+    @overload
+    def schedule(  # type: ignore[overload-overlap]
+        self,
+        db: AsyncDatabase,
+        cron: str,
+        payload: None = None,
+        name: str | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> Coroutine[Any, Any, None]: ...
+    @overload
+    def schedule(
+        self,
+        db: object,
+        cron: str,
+        payload: None = None,
+        name: str | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> None: ...
+    def schedule(
+        self, db: object, cron: str, payload: None = None, name: str | None = None, **options: Any
+    ) -> Any:
+        return super().schedule(db, cron, payload, name, **options)
+
+    def perform(self, payload: None = None, *args: Any, **options: Any) -> R:
+        return super().perform(payload, *args, **options)
 
 
 def _storable[T](result: T) -> T:
@@ -608,7 +689,10 @@ async def _await_result[T](run: JobRun, call: Awaitable[T]) -> T:
 class JobDecorator(Protocol):
     """The return type of `job`. Infers the payload type from the handler's first parameter."""
 
-    def __call__[P](self, function: Callable[Concatenate[P, ...], Any]) -> Definition[P]: ...
+    @overload
+    def __call__[P, R](self, function: Callable[Concatenate[P, ...], R]) -> Definition[P, R]: ...
+    @overload
+    def __call__[R](self, function: Callable[[], R]) -> _DefinitionWithoutPayload[R]: ...
 
 
 @validate_keywords(DefaultOptions)
@@ -628,7 +712,8 @@ def job(
 
     The handler takes the payload and, optionally, the `Job`. An `async def` runs in the worker's
     event loop, and a `def` in a thread. An exception fails the attempt. Jobs can run more than
-    once, so make the handler idempotent or use `tx`.
+    once, so make the handler idempotent or use `tx`. If the handler has no parameters, omit the
+    payload in `enqueue`, `schedule`, `open_batch` and `perform`.
 
     Without a type annotation, the payload must consist of JSON types. With one, it can be anything
     that pydantic reads back from JSON, such as a dataclass or `datetime`. The return value becomes
@@ -681,8 +766,10 @@ def job(
         TypeError: If an option is invalid, or the function is a generator or has extra parameters.
     """
 
-    def define[P](function: Callable[Concatenate[P, ...], Any]) -> Definition[P]:
-        return Definition(
+    def define(function: Function) -> Any:
+        check_function("the handler", function)
+        has_payload = any(p.kind is not p.KEYWORD_ONLY for p in get_parameters(function))
+        return (Definition if has_payload else _DefinitionWithoutPayload)(
             function,
             queue,
             name,

@@ -7,7 +7,7 @@ import operator
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from typing import Any, Unpack, overload
+from typing import Any, NoReturn, Unpack, cast, overload
 
 from .. import _text
 from .._checks import as_list, check_function
@@ -38,12 +38,14 @@ from .step_names import UsedNames
 
 type _AsyncFunction[T] = Callable[[], Awaitable[T]]
 type _CoroutineOf[T] = Coroutine[Any, Any, T]
+# An async handler whose result is T. Outcomes such as Snooze never reach its parent.
+type _AsyncDefinition[P, T] = BaseDefinition[P, _CoroutineOf[T | BaseException]]
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _names_init_lock = threading.Lock()
 
 
-class ChildHandle:
+class ChildHandle[R = Any]:
     """A child job that `job.start` has enqueued."""
 
     __slots__ = ("_call", "_job")
@@ -52,7 +54,7 @@ class ChildHandle:
         self._job = job
         self._call = call
 
-    def result(self) -> Any:
+    def result(self) -> R:
         """Waits for the child job, and returns its result.
 
         This suspends the parent as `job.run` does, so wait for one result at a time. Await this
@@ -62,11 +64,14 @@ class ChildHandle:
             ChildFailed: If the child did not complete.
             ResultDropped: If it completed without its result.
         """
-        return self._job._wait("result", self._call.result)
+        return cast("R", self._job._wait("result", self._call.result))
 
 
-class Job:
-    """A running job, as passed to handlers and middleware."""
+class Job[P = Any]:
+    """A running job, as passed to handlers and middleware.
+
+    To have the payload of `continue_as_new` type-checked, name its type, as in `Job[Cursor]`.
+    """
 
     __slots__ = ("_names", "_run")
 
@@ -524,7 +529,7 @@ class Job:
         arguments = self._run, self._used_names, name, timeout, run_at, names
         return self._wait("suspend", waits.for_signal, *arguments)
 
-    def continue_as_new(self, payload: object, *, delay: Interval | None = None) -> Any:
+    def continue_as_new(self, payload: P, *, delay: Interval | None = None) -> Awaitable[NoReturn]:
         """Ends this round of the job, and starts the handler again with a new payload.
 
         The next round has no steps, waits or checkpoint, so use this in a workflow that would
@@ -543,13 +548,46 @@ class Job:
         """
         self._run.is_continuing = True
         text = None if delay is None else _text.interval(delay)
-        return self._wait("continue_as_new", waits.continue_as_new, self._run, payload, text)
+        call = self._wait("continue_as_new", waits.continue_as_new, self._run, payload, text)
+        return cast("Awaitable[NoReturn]", call)
 
-    def run[P](
+    # The types can't tell whether the calling handler is async, and so whether it must await these
+    # calls. We assume that an async child has an async parent. A sync child often has either kind.
+    @overload
+    def run[C, T](
         self,
         step: str,
-        child: BaseDefinition[P],
-        payload: P,
+        child: _AsyncDefinition[C, T],
+        payload: C,
+        *,
+        returns: None = None,
+        **options: Unpack[ChildOptions],
+    ) -> _CoroutineOf[T]: ...
+    @overload
+    def run[C, T](
+        self,
+        step: str,
+        child: _AsyncDefinition[C, object],
+        payload: C,
+        *,
+        returns: type[T],
+        **options: Unpack[ChildOptions],
+    ) -> _CoroutineOf[T]: ...
+    @overload
+    def run[C](
+        self,
+        step: str,
+        child: BaseDefinition[C],
+        payload: C,
+        *,
+        returns: object = None,
+        **options: Unpack[ChildOptions],
+    ) -> Any: ...
+    def run[C](
+        self,
+        step: str,
+        child: BaseDefinition[C],
+        payload: C,
         *,
         returns: object = None,
         **options: Unpack[ChildOptions],
@@ -570,11 +608,41 @@ class Job:
         call = self._child_call(step, child, [payload], options, returns)
         return self._wait("run", call.result)
 
-    def start[P](
+    @overload
+    def start[C, T](
         self,
         step: str,
-        child: BaseDefinition[P],
-        payload: P,
+        child: _AsyncDefinition[C, T],
+        payload: C,
+        *,
+        returns: None = None,
+        **options: Unpack[ChildOptions],
+    ) -> _CoroutineOf[ChildHandle[_CoroutineOf[T]]]: ...
+    @overload
+    def start[C, T](
+        self,
+        step: str,
+        child: _AsyncDefinition[C, object],
+        payload: C,
+        *,
+        returns: type[T],
+        **options: Unpack[ChildOptions],
+    ) -> _CoroutineOf[ChildHandle[_CoroutineOf[T]]]: ...
+    @overload
+    def start[C](
+        self,
+        step: str,
+        child: BaseDefinition[C],
+        payload: C,
+        *,
+        returns: object = None,
+        **options: Unpack[ChildOptions],
+    ) -> Any: ...
+    def start[C](
+        self,
+        step: str,
+        child: BaseDefinition[C],
+        payload: C,
         *,
         returns: object = None,
         **options: Unpack[ChildOptions],
@@ -603,11 +671,41 @@ class Job:
 
         return self._finish("start", self._run.step, call.name, start)
 
-    def run_many[P](
+    @overload
+    def run_many[C, T](
         self,
         step: str,
-        child: BaseDefinition[P],
-        payloads: Iterable[P],
+        child: _AsyncDefinition[C, T],
+        payloads: Iterable[C],
+        *,
+        returns: None = None,
+        **options: Unpack[ChildOptions],
+    ) -> _CoroutineOf[list[T]]: ...
+    @overload
+    def run_many[C, T](
+        self,
+        step: str,
+        child: _AsyncDefinition[C, object],
+        payloads: Iterable[C],
+        *,
+        returns: type[T],
+        **options: Unpack[ChildOptions],
+    ) -> _CoroutineOf[list[T]]: ...
+    @overload
+    def run_many[C](
+        self,
+        step: str,
+        child: BaseDefinition[C],
+        payloads: Iterable[C],
+        *,
+        returns: object = None,
+        **options: Unpack[ChildOptions],
+    ) -> Any: ...
+    def run_many[C](
+        self,
+        step: str,
+        child: BaseDefinition[C],
+        payloads: Iterable[C],
         *,
         returns: object = None,
         **options: Unpack[ChildOptions],
@@ -638,11 +736,11 @@ class Job:
         call = self._child_call(step, child, as_list("payloads", payloads), options, returns)
         return self._wait("run_many", call.results)
 
-    def _child_call[P](
+    def _child_call[C](
         self,
         step: str,
-        child: BaseDefinition[P],
-        payloads: list[P],
+        child: BaseDefinition[C],
+        payloads: list[C],
         options: ChildOptions,
         returns: object,
     ) -> waits.ChildCall:

@@ -24,7 +24,9 @@ class PayloadCodec:
         function: Callable[..., Any],
         parse: Parse | None,
         takes_list: bool = False,
+        takes_payload: bool = True,
     ) -> None:
+        self._takes_payload = takes_payload
         self._takes_list = takes_list  # true for a bulk handler
         self._function = function
         self._parse = parse
@@ -32,8 +34,8 @@ class PayloadCodec:
     @functools.cached_property
     def _declared(self) -> DeclaredType | None:
         """The annotated type, unless it is plain. Built lazily, so forward references resolve."""
-        first = get_parameters(self._function)[0]
-        if self._parse is not None or first.annotation is first.empty:
+        first = next(iter(get_parameters(self._function)), None)
+        if self._parse is not None or first is None or first.annotation is first.empty:
             return None
         try:
             hint = resolve(first.annotation, namespace_of(self._function))
@@ -73,6 +75,10 @@ class PayloadCodec:
 
     def serialize(self, payload: Any, name: str = "payload", is_next_round: bool = False) -> str:
         """Returns the payload as JSON. Raises TypeError or ValueError if it doesn't round-trip."""
+        if not self._takes_payload and payload is not None:
+            raise TypeError(
+                f"the handler has no parameter to receive {name}: omit it, or pass None"
+            )
         if self._declared is not None:
             return self._declared.serialize(payload, name, Mode.PAYLOAD)
         if self._parse is not None:

@@ -72,7 +72,7 @@ class JobLookup(NamedTuple):
     queued_at: float
 
 
-class BaseDefinition[P](abc.ABC):
+class BaseDefinition[P, R = Any](abc.ABC):
     """The subset of `Definition` that is needed to run a job and spawn its children."""
 
     name: str
@@ -163,6 +163,7 @@ class InMemoryWriter:
         self._unread_signals = [(name, encode_signal(value)) for name, value in self.signals]
         self.db = db
         self.round = 1
+        self.attempt = self.max_attempts = 1  # of the first round
         self.payload = "null"  # the current round's, as JSON
         self.headers: Mapping[str, Any] = _NO_HEADERS
 

@@ -28,6 +28,7 @@ from . import runner, signals
 from .claims import Claimer, ClaimOptions
 from .handler_registry import Definitions
 from .health import serve_health
+from .lifespan import Lifespan, check_lifespan, run_in_lifespan
 from .limits import WorkerLimits
 from .patching import require_real_threads
 from .pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool
@@ -36,7 +37,7 @@ from .report import FINAL_REPORT_TIMEOUT, WorkerReporter
 from .results import ResultWriter
 from .slots import SlotManager
 from .subprocess.imports import ChildImports, check_not_in_child
-from .subprocess.pool import EXIT_TIMEOUT, ProcessPool
+from .subprocess.pool import ProcessPool
 
 MAX_LOGGED_QUEUES = 10  # maximum number of queues to list in the startup message
 ABORT_GRACE = 3.0  # seconds to wait for an aborted handler to return
@@ -86,6 +87,11 @@ class Worker:
             the number of `processes`, or the queue's share of the pool that `tx` uses.
         around_job: Middleware around every handler, outside the definition's own middleware. The
             first is the outermost.
+        lifespan: A function that returns a context manager, sync or async, or a FastAPI application
+            whose lifespan to use. The worker enters it on the handlers' event loop before it claims
+            jobs, and exits it after the shutdown, allowing 10 seconds for cleanup. With
+            `processes`, each child does so instead. A function with a parameter receives the
+            FastAPI application that its module defines. The value that it yields is ignored.
         name: The worker's name in the `jobq.workers` view. Defaults to the host name, process ID
             and a random suffix. Its connections have the `application_name` `jobq NAME`, unless the
             URL or `PGAPPNAME` sets one.
@@ -137,6 +143,7 @@ class Worker:
         jobs: Iterable[types.ModuleType | Definition[Any]],
         queues: Mapping[str, int | None] | None = None,
         around_job: Sequence[JobMiddleware] = (),
+        lifespan: Lifespan | None = None,
         name: str | None = None,
         version: str | None = None,
         health: int | None = None,
@@ -161,6 +168,8 @@ class Worker:
         sources = as_list("jobs", jobs)
         definitions = find_jobs(sources)
         build_chain(around_job)  # validate the middleware
+        if lifespan is not None:
+            check_lifespan(lifespan)
         if prefetch < 0 or (processes is not None and processes < 1):
             raise ValueError("prefetch must be non-negative, and processes must be at least 1")
         if groups not in (None, "big", "small"):
@@ -175,6 +184,7 @@ class Worker:
         self._url = url
         self._handled_jobs = list(definitions)  # (queue, job name)
         self._version = version
+        self._lifespan = lifespan if processes is None else None
         self._health_port = health
         self._stop_after = stop_after
         self._stuck_after = stuck_after
@@ -197,7 +207,7 @@ class Worker:
             self._processes = ProcessPool(
                 processes,
                 definitions,
-                ChildImports(modules, definitions, around_job),
+                ChildImports(modules, definitions, around_job, lifespan),
                 max_memory,
                 self._slots.adjust_limit,
                 self._on_process_start_failed,
@@ -405,14 +415,18 @@ class Worker:
     async def _run_until_stopped(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
         health = await serve_health(self._health_port, self.health)
         with contextlib.closing(health) if health else contextlib.nullcontext():
-            # Use an empty context, since tracing libraries may propagate the span to new threads.
-            claimer = contextvars.Context().run(self._start, name, loop)
-            self._log_start()
-            self._warn_about_missing_queues()
-            self._warn_about_small_pools()
-            if not self._slots.stopping:
-                await self._wait_deferring_cancel(self._stop_requested.wait())
-            await self._shut_down(claimer, self._slots.results)
+            work = functools.partial(self._process_jobs, name, loop)
+            await run_in_lifespan(self._lifespan, work, self._stop_requested)
+
+    async def _process_jobs(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
+        # Use an empty context, since tracing libraries may propagate the span to new threads.
+        claimer = contextvars.Context().run(self._start, name, loop)
+        self._log_start()
+        self._warn_about_missing_queues()
+        self._warn_about_small_pools()
+        if not self._slots.stopping:
+            await self._wait_deferring_cancel(self._stop_requested.wait())
+        await self._shut_down(claimer, self._slots.results)
 
     def _log_start(self) -> None:
         queues = {name: queue.limit for name, queue in self._slots.active_queues.items()}
@@ -500,7 +514,7 @@ class Worker:
         self._slots.close_threads()
         await self._wait_until(lambda: not claimer.is_alive(), FINAL_REPORT_TIMEOUT)
         if self._processes is not None:
-            await self._wait_until(self._processes.all_exited, EXIT_TIMEOUT + 1)
+            await self._wait_until(self._processes.all_exited, self._processes.exit_timeout + 1)
 
     def _on_process_start_failed(self, error: Exception) -> None:
         if not self._slots.stopping:  # the shutdown signal may also have killed the child

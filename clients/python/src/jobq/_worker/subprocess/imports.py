@@ -1,9 +1,10 @@
-"""Lets a child process load the worker's jobs and middleware by importing them."""
+"""Lets a child process load the worker's jobs, middleware and lifespan by importing them."""
 
 import functools
 import importlib
 import os
 import pickle
+import pkgutil
 import runpy
 import sys
 import types
@@ -13,6 +14,7 @@ from typing import Any
 from ..._client.definition import Definition
 from ..._job.middleware import JobMiddleware
 from ..handler_registry import Definitions
+from ..lifespan import Lifespan, is_application
 
 # Prevents a child process from starting its own worker. The value is "all" during the child's
 # imports, which also covers any subprocesses they start. Afterward it is the child's PID, because a
@@ -24,7 +26,7 @@ CHILD_MAIN_MODULE = "__mp_main__"  # the child's name for __main__, as in multip
 class ChildImports:
     """A picklable description of what a child process must import.
 
-    The constructor raises ValueError if a job or middleware cannot be imported by name.
+    The constructor raises ValueError if a job, middleware or lifespan cannot be imported by name.
     """
 
     def __init__(
@@ -32,6 +34,7 @@ class ChildImports:
         modules: Sequence[types.ModuleType],
         definitions: Definitions,
         around_job: Iterable[JobMiddleware],
+        lifespan: Lifespan | None,
     ) -> None:
         # Hooks for command-line entry points, which the child calls around its imports.
         self.before_imports: Callable[[], None] | None = None
@@ -45,10 +48,14 @@ class ChildImports:
             key: pickle.dumps(definition.loader or _make_loader(definition, [*modules, main]))
             for key, definition in definitions.items()
         }
-        self._around_job = [_pickle_middleware(middleware) for middleware in around_job]
+        self._around_job = [_pickle("middleware", middleware) for middleware in around_job]
+        self.has_lifespan = lifespan is not None
+        self._lifespan = _pickle(
+            "lifespan", _ImportedByName(lifespan) if is_application(lifespan) else lifespan
+        )
 
-    def load(self) -> Definitions:
-        """Imports the application and returns its jobs, wrapped in the worker's middleware."""
+    def load(self) -> tuple[Definitions, Lifespan | None]:
+        """Imports the application. Returns its jobs, wrapped in middleware, and its lifespan."""
         sys.argv = self._argv
         os.environ[NO_WORKER_ENV_VAR] = "all"
         try:
@@ -58,12 +65,14 @@ class ChildImports:
             for name in self._modules:
                 importlib.import_module(name)
             around = [pickle.loads(middleware) for middleware in self._around_job]
+            lifespan = pickle.loads(self._lifespan)
             if self.after_imports is not None:
                 self.after_imports()
-            return {
+            definitions = {
                 key: pickle.loads(loader)().with_middleware(around)
                 for key, loader in self._loaders.items()
             }
+            return definitions, lifespan
         finally:
             os.environ[NO_WORKER_ENV_VAR] = str(os.getpid())
 
@@ -112,11 +121,30 @@ def _import_definition(module: str, name: str) -> Any:
     return found
 
 
-def _pickle_middleware(middleware: JobMiddleware) -> bytes:
+class _ImportedByName:
+    """Pickles an object as a reference to a global variable that holds it, like a function."""
+
+    def __init__(self, value: object) -> None:
+        self._value = value
+
+    def __repr__(self) -> str:
+        return repr(self._value)
+
+    def __reduce__(self) -> tuple[Callable[[str], Any], tuple[str]]:
+        # Try the main module last, because it may have set the variable under its main guard.
+        for module_name, module in sorted(sys.modules.items(), key=lambda m: m[0].startswith("__")):
+            if type(module) is types.ModuleType:  # a subclass may load itself when it is read
+                for name, value in vars(module).copy().items():
+                    if value is self._value:
+                        return pkgutil.resolve_name, (f"{module_name}:{name}",)
+        raise pickle.PicklingError
+
+
+def _pickle(kind: str, value: object) -> bytes:
     try:
-        return pickle.dumps(middleware)
+        return pickle.dumps(value)
     except (pickle.PicklingError, AttributeError, TypeError) as error:
         raise ValueError(
-            f"handler processes cannot import the middleware {middleware!r}: define it at the top"
-            " level of a module"
+            f"handler processes cannot import the {kind} {value!r}: define it at the top level of"
+            " a module"
         ) from error

@@ -27,6 +27,7 @@ from ..._job.run import JobRun
 from ...errors import ServerError
 from .. import django_orm, runner, signals, threads
 from ..handler_registry import Definitions
+from ..lifespan import Lifespan, run_in_lifespan
 from ..limits import resident_bytes
 
 # The JobRun attributes that are sent to a child. The first seven are constructor arguments.
@@ -55,13 +56,12 @@ def main(socket: int, watchdog_fd: int) -> None:
     with signals.install_handlers(lambda number: None):
         try:
             imports, max_memory = pipe.recv()
-            definitions = imports.load()
+            definitions, lifespan = imports.load()
         except BaseException as error:
             traceback.print_exc()
             pipe.send(format_headline(error))
         else:
-            pipe.send(None)
-            _HandlerServer(pipe, definitions, max_memory).serve()
+            _HandlerServer(pipe, definitions, max_memory).serve(lifespan)
 
 
 def _exit_with_parent(watchdog_fd: int) -> None:
@@ -96,11 +96,36 @@ class _HandlerServer:
         self._stopping = False
         self._loop = asyncio.new_event_loop()
 
-    def serve(self) -> None:
+    def serve(self, lifespan: Lifespan | None) -> None:
+        """Enters the lifespan, reports success or failure to the worker, and then runs jobs."""
+        started: concurrent.futures.Future[str | None] = concurrent.futures.Future()
+        jobs_finished = asyncio.Event()
+
+        async def wait_for_jobs() -> None:
+            started.set_result(None)
+            await jobs_finished.wait()
+
+        async def run_lifespan() -> None:
+            try:
+                await run_in_lifespan(lifespan, wait_for_jobs, jobs_finished)
+            except BaseException as error:
+                traceback.print_exc()
+                if not started.done():
+                    started.set_result(format_headline(error))
+                elif lifespan is not None and not jobs_finished.is_set():
+                    # One of its tasks has failed. The worker will replace this process.
+                    _flush_stdio()
+                    os._exit(1)
+
         threading.Thread(target=runner.run_forever, args=[self._loop], daemon=True).start()
         threading.Thread(target=self._listen, daemon=True).start()
-        # Keep handlers off the main thread, for consistency with in-process workers.
-        threads.call_in_new_thread(self._run_jobs)
+        running = asyncio.run_coroutine_threadsafe(run_lifespan(), self._loop)
+        self._pipe.send(problem := started.result())
+        if problem is None:
+            # Keep handlers off the main thread, for consistency with in-process workers.
+            threads.call_in_new_thread(self._run_jobs)
+            self._loop.call_soon_threadsafe(jobs_finished.set)
+            running.result()
 
     def _run_jobs(self) -> None:
         while (run := self._runs.get()) is not None:

@@ -29,6 +29,7 @@ from ..._job.actions import WAIT_ACTIONS
 from ..._job.outcomes import COMMITTED, NOT_STARTED, Outcome
 from ..._job.run import JobRun
 from ..handler_registry import Definitions
+from ..lifespan import CLEANUP_TIMEOUT
 from ..runner import outcome_from_error
 from .imports import ChildImports
 from .main import JOB_FIELDS
@@ -90,12 +91,12 @@ class _HandlerProcess:
             return f"exited with status {status}"
         return f"was killed by signal {-status} ({signal.strsignal(-status)})"
 
-    def shut_down(self) -> None:
+    def shut_down(self, timeout: float) -> None:
         """Lets the child exit normally if it is idle, and otherwise kills it."""
         if self.is_idle:
             self.send("exit")
             with contextlib.suppress(subprocess.TimeoutExpired):
-                self._process.wait(EXIT_TIMEOUT)
+                self._process.wait(timeout)
         self.kill()
         self._watchdog_pipe.close()
 
@@ -174,6 +175,7 @@ class ProcessPool:
                     " processes option"
                 )
         self.imports = imports
+        self.exit_timeout = EXIT_TIMEOUT + (CLEANUP_TIMEOUT if imports.has_lifespan else 0)
         self._count = count
         self._max_memory = max_memory
         self._adjust_limit = adjust_limit
@@ -224,13 +226,13 @@ class ProcessPool:
                         extra_processes = 0
                         process.retired.wait()
                 finally:
-                    process.shut_down()
+                    process.shut_down(self.exit_timeout)
                     self._processes.remove(process)
         except Exception as error:
             self._on_error(ChildProcessError(f"cannot start a handler process: {error}"))
 
     def _wait_until_ready(self, process: _HandlerProcess) -> bool:
-        """Waits for the child to finish its imports. Returns False if the pool is closed first."""
+        """Waits for the child to finish its startup. Returns False if the pool is closed first."""
         process.send(self.imports, self._max_memory)
         while not self._closed:
             try:
