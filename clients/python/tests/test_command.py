@@ -70,3 +70,16 @@ def test_command_explains_that_it_takes_module_names(tmp_path, name):
 def test_command_shows_the_traceback_for_a_missing_dependency(tmp_path):
     errors = run_worker(tmp_path, "unused", "import missing").stderr
     assert "ModuleNotFoundError: No module named 'missing'" in errors
+
+
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="needs lazy imports")
+@pytest.mark.parametrize("options", [[], ["--processes", "1"]])
+def test_jobs_and_payload_types_can_be_imported_lazily(db, queue, jobs, tmp_path, options):
+    (tmp_path / "mail.py").write_text(
+        "import jobq\nlazy from datetime import date\n"
+        f"@jobq.job(queue={queue!r})\ndef send(day: 'date'): return day.year"
+    )
+    db.execute("""SELECT jobq.enqueue(%s, '"2030-01-31"', name => 'send')""", [queue])
+    worker = run_worker(tmp_path, queue, "lazy from mail import send\nlazy import absent", *options)
+    assert jobs.column("result") == [2030], worker.stderr
+    assert "cannot check whether app.absent is a job" in worker.stderr

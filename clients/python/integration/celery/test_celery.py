@@ -324,6 +324,36 @@ def test_beat_sends_periodic_tasks(start):
 
 
 @pytest.mark.versions
+@pytest.mark.parametrize(
+    ("removal", "missing"),
+    [
+        ("pass", None),
+        ("del Request.on_timeout", "Request.on_timeout"),
+        ("del Mingle.compatible_transports", "Mingle.compatible_transports"),
+        ("app.steps['consumer'].add(HideBuffer)", "TaskPool._pool.outbound_buffer"),
+    ],
+)
+def test_worker_exits_if_celery_lacks_a_patched_attribute(removal, missing):
+    program = f"""
+import celery, celery.bootsteps, celery.signals, jobq.celery
+from celery.worker.consumer.mingle import Mingle
+from celery.worker.request import Request
+class HideBuffer(celery.bootsteps.StartStopStep):
+    def start(self, consumer):
+        del consumer.pool._pool.outbound_buffer
+app = celery.Celery(broker={URL!r})
+{removal}
+def leave(**details): raise SystemExit(0)
+celery.signals.worker_ready.connect(leave)
+app.worker_main(["worker", "-c", "1", "-Q", "patches", "--without-mingle", "--without-gossip"])
+"""
+    command = [sys.executable, "-c", program]
+    worker = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
+    assert worker.returncode == (1 if missing else 0), worker.stderr
+    assert missing is None or f"has no {missing}, which" in worker.stderr
+
+
+@pytest.mark.versions
 def test_mingle_is_enabled_for_the_transport(monkeypatch):
     monkeypatch.setattr("jobq.celery._requests._node_names", {})
     signals.worker_init.send(mock.Mock(hostname="mingler@test"))

@@ -14,7 +14,7 @@ import threading
 import time
 import types
 import uuid
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
 from .._checks import as_list, check_type, check_url, validate_keywords
@@ -44,13 +44,24 @@ ABORT_GRACE = 3.0  # seconds to wait for an aborted handler to return
 SIGNAL_POLL_INTERVAL = 0.2  # seconds between checks for a signal delivered to another thread
 
 
+def _module_values(module: types.ModuleType) -> Iterator[object]:
+    """Yields a module's globals. Any `lazy` import could be a job, so we have to resolve them."""
+    for name, value in vars(module).copy().items():
+        if type(value) is getattr(types, "LazyImportType", None):  # new in Python 3.15
+            try:
+                value = getattr(module, name)
+            except ModuleNotFoundError as error:  # optional dependencies are often imported lazily
+                log.warning("cannot check whether %s.%s is a job: %s", module.__name__, name, error)
+        yield value
+
+
 def find_jobs(sources: Iterable[types.ModuleType | Definition[Any]]) -> Definitions:
     """Collects job definitions, including those that the given modules define or import."""
     definitions: dict[tuple[str, str], Definition[Any]] = {}
     for source in as_list("jobs", sources):
         expected = "a function decorated with @jobq.job, or a module"
         check_type("each item in jobs", source, types.ModuleType | Definition, expected)
-        values = vars(source).values() if isinstance(source, types.ModuleType) else [source]
+        values = _module_values(source) if isinstance(source, types.ModuleType) else [source]
         for value in values:
             if not isinstance(value, Definition):
                 continue
@@ -80,7 +91,8 @@ class Worker:
     Args:
         url: A PostgreSQL or SQLAlchemy URL, or a function that returns one before each connection
             attempt. By default, `PGHOST` and the other PostgreSQL environment variables apply.
-        jobs: The job definitions to run, or modules that contain them.
+        jobs: The job definitions to run, or modules that contain them. A module's `lazy` imports
+            are resolved, because they may be jobs.
         queues: Maps each queue name to the number of jobs that this worker runs concurrently. A
             trailing `*`, as in `"email*"`, matches all queues with that prefix, including ones
             created later. Defaults to the queues named by `jobs`. A concurrency of `None` means 10,

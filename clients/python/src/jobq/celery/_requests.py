@@ -1,7 +1,8 @@
 """Hooks into Celery's worker for information that kombu's interface does not provide.
 
 Where Celery has no setting or signal, this module patches its objects: the revoked task set, the
-transports that can mingle, request methods, and the prefork buffer.
+transports that can mingle, request methods, and the prefork buffer. When you add a patch, list it
+in clients/README.md, and check for its attributes in _startup.py.
 """
 
 import functools
@@ -21,7 +22,7 @@ from .._job.error_text import format_headline
 from .._job.outcomes import COMPLETED, Fail, Outcome, Release
 from .._job.run import JobRun
 from ._errors import failure_text
-from ._startup import require_ack_setting
+from ._startup import require_ack_setting, require_patched_classes, require_prefork_buffer
 
 REVOKED = Fail("The task was revoked or has expired.", retry=False)
 
@@ -100,6 +101,8 @@ class Delivery(JobRun):
 
 
 def connect_signals() -> None:
+    signals.worker_init.connect(require_patched_classes)
+    signals.worker_ready.connect(require_prefork_buffer)
     signals.worker_init.connect(require_ack_setting)
     signals.worker_init.connect(_enable_mingle)
     signals.worker_init.connect(_record_node_name)
