@@ -197,9 +197,12 @@ func TestWorkerAcceptsConnConfig(t *testing.T) {
 		dialed.Load() > 0 && connected.Load() > 0, true)
 	equal(t, "the caller's RuntimeParams after Run", config.RuntimeParams, before)
 
-	for _, bad := range []*pgx.ConnConfig{nil, {}} {
+	new2 := must(pgxpool.New2(ctx, "", pgxpool.Options{}))
+	defer new2.Close()
+	for _, bad := range []*pgx.ConnConfig{nil, {}, new2.Config().ConnConfig} {
 		equal(t, "Run()", jobq.NewWorker(bad, jobq.Queues{name: 1}).Run(ctx),
-			"jobq: the worker's connection config must be created by pgx.ParseConfig")
+			"jobq: the worker's connection config must be created by pgx.ParseConfig. "+
+				"If it comes from pgxpool.New2 or pgx.Connect2, pass the URL instead")
 	}
 	equal(t, "Run()", worker(t, jobq.Queues{name: 1}, jobq.Groups("")).Run(ctx),
 		`jobq: Groups must be "big" or "small", not ""`)

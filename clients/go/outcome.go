@@ -158,14 +158,13 @@ var (
 // asOutcome extracts the outcome requested by a handler's error, and reports whether there was one.
 // An ordinary error yields RunFailed.
 func asOutcome(err error) (requestedOutcome, bool) {
-	if err == nil { // fast path: errors.As allocates
+	if err == nil {
 		return requestedOutcome{}, false
 	}
-	var found outcomeError
-	if !errors.As(err, &found) {
-		return requestedOutcome{kind: RunFailed}, false
+	if found, ok := errors.AsType[outcomeError](err); ok {
+		return found.outcome(), true
 	}
-	return found.outcome(), true
+	return requestedOutcome{kind: RunFailed}, false
 }
 
 // outcomeResultToError normalizes the return values of a handler or step. An outcome returned as

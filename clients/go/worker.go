@@ -159,7 +159,7 @@ func runInBackground(fn func()) <-chan struct{} {
 //     missing values, so "" works too.
 //   - A configuration from pgx.ParseConfig or pool.Config().ConnConfig, with its TLS settings,
 //     dialer and pgconn hooks. The worker does not modify it, and calls neither its Tracer nor pool
-//     hooks such as BeforeConnect.
+//     hooks such as BeforeConnect. A pool from pgxpool.New2 has no such configuration.
 //   - A function that returns a configuration before each connection attempt, for rotating
 //     credentials. It must be safe for concurrent use.
 type Database interface {

@@ -669,8 +669,8 @@ func TestRunAllHonorsRateLimitAndReturnsErrors(t *testing.T) {
 
 func TestWrongQueueNameProducesHint(t *testing.T) {
 	_, err := jobq.CreateQueue(ctx, pool, "mail*")
-	var e *pgconn.PgError
-	if !errors.As(err, &e) || e.Hint == "" || !strings.Contains(err.Error(), e.Hint) {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || e.Hint == "" || !strings.Contains(err.Error(), e.Hint) {
 		t.Errorf("CreateQueue() error = %v, want it to include the server's hint", err)
 	}
 	kind := jobq.Define[int]("do", "mial")

@@ -45,7 +45,8 @@ func loadConfig(ctx context.Context, source ConfigFunc) (*pgx.ConnConfig, error)
 	case err != nil:
 		return nil, err
 	case config == nil || config.BuildFrontend == nil: // pgx would panic
-		return nil, errors.New("the worker's connection config must be created by pgx.ParseConfig")
+		return nil, errors.New("the worker's connection config must be created by " +
+			"pgx.ParseConfig. If it comes from pgxpool.New2 or pgx.Connect2, pass the URL instead")
 	}
 	return config.Copy(), nil
 }

@@ -30,9 +30,9 @@ var (
 
 // Classify classifies an error from Conn.Query.
 func Classify(err error) ErrorClass {
-	var e *pgconn.PgError
+	e, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
-	case !errors.As(err, &e):
+	case !ok:
 		return Unavailable
 	case e.Code == "55P03":
 		return Locked

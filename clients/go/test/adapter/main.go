@@ -193,9 +193,8 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 	case "rescue":
 		must(json.Unmarshal(list[0], &name))
 		err := act(ctx, job, tx, name, list[1], result)
-		var failed *jobq.StepFailed
 		var step any
-		if errors.As(err, &failed) {
+		if failed, ok := errors.AsType[*jobq.StepFailed](err); ok {
 			step = failed.Step
 		} else if !errors.As(err, new(*jobq.ChildFailed)) {
 			return err
