@@ -10,6 +10,7 @@ const {
 	serializeError,
 	deserializeError,
 } = require('../dist/worker/subprocess/error-serialization');
+const { failureMessage } = require('../dist/job/final-failures');
 const { errorText } = require('../dist/job/error-text');
 const { addHints } = require('../dist/db/hints');
 
@@ -34,6 +35,22 @@ test('error summaries handle AggregateError, circular causes and plain-object ca
 	assert.equal(firstLine(cycle), 'Error: outer; caused by Error: inner');
 	const plain = new Error('invalid', { cause: { message: 'too long', value: 'Ada' } });
 	assert.equal(firstLine(plain), 'Error: invalid; caused by too long');
+});
+
+test('an error is kept along with those of its `await using` cleanups', async () => {
+	const resource = (name) => ({ [Symbol.asyncDispose]: () => Promise.reject(new Error(name)) });
+	const error = await (async () => {
+		await using stack = new AsyncDisposableStack();
+		stack.use(resource('close failed'));
+		stack.use(resource('flush failed'));
+		throw new Error('card declined');
+	})().catch((thrown) => thrown);
+	for (const copy of [error, deserializeError(serializeError(error))]) {
+		assert.match(firstLine(copy), /caused by Error: card declined$/);
+		for (const name of ['flush', 'close'])
+			assert.match(errorText(copy), RegExp(`${name} failed`));
+	}
+	assert.match(failureMessage(error), /^card declined;.*flush failed;.*close failed$/);
 });
 
 test("a database error's detail and hint are not repeated", () => {

@@ -33,6 +33,17 @@ defineJob('retried', { queue: 'mail', backoff: async () => 1000 });
 // @ts-expect-error a job needs a queue
 defineJob<Mail>('send_mail', {});
 
+export async function temporal(db: Pool, delay: Temporal.Duration, now: Temporal.ZonedDateTime) {
+	await send.enqueue(db, { to: 'a' }, { delay });
+	await send.enqueue(db, { to: 'a' }, { runAt: now });
+	await send.enqueue(db, { to: 'a' }, { runAt: now.toInstant() });
+	// @ts-expect-error a time needs a zone
+	await send.enqueue(db, { to: 'a' }, { runAt: now.toPlainDateTime() });
+	// @ts-expect-error a time is not a duration
+	await send.enqueue(db, { to: 'a' }, { delay: now });
+	await new Worker(undefined, { queues: {}, stopAfter: delay }).stop(delay);
+}
+
 export async function connections(
 	prisma: PrismaClient,
 	kysely: Kysely<Tables>,

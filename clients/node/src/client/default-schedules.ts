@@ -14,7 +14,7 @@ export async function declareDefaultSchedule(
 	contents: string,
 	save: () => Promise<void>,
 ): Promise<void> {
-	const declaration = declarations.get(name) ?? { contents, calls: 0 };
+	const declaration = declarations.getOrInsert(name, { contents, calls: 0 });
 	if (declaration.contents !== contents) {
 		throw new Error(
 			`this process has already declared a different schedule named "${name}", after its ` +
@@ -22,7 +22,6 @@ export async function declareDefaultSchedule(
 				`pass { name: "${name}" } to replace the first one`,
 		);
 	}
-	declarations.set(name, declaration);
 	declaration.calls++;
 	try {
 		await save();

@@ -11,6 +11,7 @@ import {
 	type OptionTable,
 } from '../db/sql-arguments';
 import { serializePayload, ensureStorable } from '../db/storable';
+import type { Milliseconds, Timestamp } from '../db/types';
 import {
 	checkArgumentCount,
 	checkChoice,
@@ -18,6 +19,7 @@ import {
 	arrayConverter,
 	jobIdParam,
 	textParam as asText,
+	toMilliseconds,
 } from '../db/values';
 import {
 	JOB_STATES,
@@ -251,12 +253,13 @@ export async function rerun(db: Connection, id: string): Promise<string> {
 export async function waitJob(
 	db: Connection,
 	id: string,
-	options: { timeout?: number } = {},
+	options: { timeout?: Milliseconds } = {},
 ): Promise<JobInfo | null> {
 	checkArgumentCount('waitJob', arguments.length, 3);
 	checkConnection(db);
 	checkOptions(options, ['timeout']);
-	const { timeout = 30000 } = options;
+	const { timeout: given = 30000 } = options;
+	const timeout = toMilliseconds(given, 'timeout');
 	if (typeof timeout !== 'number')
 		throw new TypeError('timeout must be a number of milliseconds');
 	const deadline = performance.now() + timeout;
@@ -366,7 +369,7 @@ export async function deleteJobs(db: Connection, ids: readonly string[]): Promis
 export async function alterJob(
 	db: Connection,
 	id: string,
-	changes: { payload?: unknown; priority?: number; runAt?: Date | string; maxAttempts?: number },
+	changes: { payload?: unknown; priority?: number; runAt?: Timestamp; maxAttempts?: number },
 ): Promise<void> {
 	checkArgumentCount('alterJob', arguments.length, 3);
 	checkConnection(db);

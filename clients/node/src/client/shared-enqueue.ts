@@ -105,9 +105,10 @@ class Lane {
 
 	// Fails the calls that have waited since the cutoff, with the message that pool.query() uses.
 	#expire(cutoff: number): void {
-		this.#pending = this.#pending.filter(({ since, reject }) => {
-			if (since <= cutoff) reject(new Error('timeout exceeded when trying to connect'));
-			return since > cutoff;
+		this.#pending = this.#pending.filter((call) => {
+			if (call.since > cutoff) return true;
+			call.reject(new Error('timeout exceeded when trying to connect'));
+			return false;
 		});
 	}
 
@@ -143,7 +144,7 @@ class Lane {
 			);
 			batch.forEach((call, i) => call.resolve(ids[i]));
 		} catch (error) {
-			// As with pool.query(), a failed checkout fails one call, which has waited for all of it.
+			// As with pool.query(), a failed checkout fails one call that waited throughout.
 			if (client === null && batch.length === 0 && this.#pending[0]?.since <= start)
 				batch = this.#pending.splice(0, 1);
 			const isRolledBack = client !== null && ROLLED_BACK.test(sqlstate(error));
@@ -181,7 +182,7 @@ const lanesByPool = new WeakMap<Pool, Map<string, Lane>>();
 
 // pg's Pool inherits query() from pg-pool, where it is a method. A wrapper that was installed there
 // before jobq was loaded is a function instead.
-const { query: inheritedQuery } = Object.getPrototypeOf(Pool.prototype) as Pool;
+const inheritedQuery = (Object.getPrototypeOf(Pool.prototype) as { query: unknown }).query;
 const plainQuery = /^query\b/.test(Function.prototype.toString.call(inheritedQuery))
 	? inheritedQuery
 	: null;

@@ -1,6 +1,6 @@
 // Rejects unknown options, and suggests what the caller probably meant.
 
-import { throwInvalid } from './values';
+import { temporalClass, throwInvalid } from './values';
 
 // Maps option names from BullMQ and other job queues to their jobq equivalents. If there are
 // several, we suggest the first one that is valid for the call.
@@ -87,7 +87,8 @@ export function checkObject(options: unknown): asserts options is object {
 		typeof options !== 'object' ||
 		options === null ||
 		Symbol.iterator in options ||
-		options instanceof Date
+		options instanceof Date ||
+		temporalClass(options)
 	) {
 		throwInvalid(options, 'options', 'an object');
 	}

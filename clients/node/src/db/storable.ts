@@ -44,16 +44,14 @@ function isPlain(value: object): boolean {
 // Returns whether a class has both getters and #private fields, which JSON would leave out.
 function hasHiddenFields(prototype: object): boolean {
 	if (Object.getPrototypeOf(prototype) === null) return false;
-	let isHidden = hiddenFieldsByPrototype.get(prototype);
-	if (isHidden === undefined) {
+	return hiddenFieldsByPrototype.getOrInsertComputed(prototype, () => {
 		const members = Object.values(Object.getOwnPropertyDescriptors(prototype));
-		isHidden =
+		return (
 			(members.some((member) => 'get' in member) &&
 				String(prototype.constructor).includes('this.#')) ||
-			hasHiddenFields(Object.getPrototypeOf(prototype) as object);
-		hiddenFieldsByPrototype.set(prototype, isHidden);
-	}
-	return isHidden;
+			hasHiddenFields(Object.getPrototypeOf(prototype) as object)
+		);
+	});
 }
 
 // Returns whether a class instance keeps its data in its own enumerable properties.

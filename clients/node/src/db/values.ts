@@ -4,6 +4,7 @@
 
 import { inspect, types } from 'util';
 import { arrayLiteral } from './database';
+import type { MaybeObject, Milliseconds } from './types';
 
 const YEAR_MS = 365.25 * 24 * 60 * 60 * 1000;
 
@@ -18,6 +19,18 @@ const looksLikeTimestamp = (ms: number) => ms > 50 * YEAR_MS && Math.abs(ms - Da
 // instanceof is not enough: under some test runners, Node.js's own errors come from another realm.
 export const isError = (value: unknown): value is Error =>
 	value instanceof Error || Error.isError(value);
+
+// Returns the name of a Temporal value's class. The tag also works for a polyfill or another realm.
+export function temporalClass(value: unknown): string | undefined {
+	const tag = (value as MaybeObject)?.[Symbol.toStringTag];
+	return typeof tag === 'string' ? /^Temporal\.(\w+)$/.exec(tag)?.[1] : undefined;
+}
+
+const isDuration = (value: unknown): value is Temporal.Duration =>
+	temporalClass(value) === 'Duration';
+
+const isTemporalTime = (value: unknown): value is Temporal.Instant | Temporal.ZonedDateTime =>
+	['Instant', 'ZonedDateTime'].includes(temporalClass(value) ?? '');
 
 export function throwInvalid(value: unknown, option: string, expected: string): never {
 	if (types.isPromise(value)) {
@@ -89,16 +102,31 @@ export function booleanParam(value: unknown, option: string): string {
 		: throwInvalid(value, option, 'true or false');
 }
 
-// Accepts a number of milliseconds or a PostgreSQL interval string.
+// Converts a Temporal.Duration, and leaves any other value for the caller to validate.
+export function toMilliseconds(value: Milliseconds, option: string): number {
+	if (!isDuration(value)) return value;
+	if (value.years || value.months || value.weeks)
+		throw new RangeError(`${option} cannot have years, months or weeks: use smaller units`);
+	return value.total('milliseconds');
+}
+
+// Accepts a number of milliseconds, a Temporal.Duration or a PostgreSQL interval string.
 export function intervalParam(value: unknown, option: string): string {
 	if (typeof value === 'number' && Number.isFinite(value)) {
 		if (looksLikeTimestamp(value))
 			throwInvalid(value, option, 'a duration (subtract Date.now())');
 		return `${value} ms`;
 	}
-	if (option === 'delay' && types.isDate(value)) {
+	if (isDuration(value)) {
+		// Not toString(), because the server can't parse a negative ISO 8601 duration.
+		const { years, months, weeks, days } = value;
+		const ms = value.with({ years: 0, months: 0, weeks: 0, days: 0 }).total('milliseconds');
+		return `${years * 12 + months} months ${weeks * 7 + days} days ${ms} ms`;
+	}
+	if (option === 'delay' && (types.isDate(value) || isTemporalTime(value))) {
+		const given = types.isDate(value) ? 'Date' : `Temporal.${temporalClass(value)}`;
 		throw new TypeError(
-			'delay must be a duration, not a Date: use runAt to run a job at a specific time',
+			`delay must be a duration, not a ${given}: use runAt to run a job at a specific time`,
 		);
 	}
 	if (typeof value !== 'string' || value === '') {
@@ -115,10 +143,13 @@ export function intervalParam(value: unknown, option: string): string {
 }
 
 export function timestampParam(value: unknown, option: string): string {
+	if (isTemporalTime(value)) return ('toInstant' in value ? value.toInstant() : value).toJSON();
 	const text = typeof value === 'string' ? value : (value as Partial<Date> | null)?.toJSON?.();
 	if (typeof text === 'string' && (types.isDate(value) || TIME_WITH_OFFSET.test(text)))
 		return text;
-	const expected = "a Date or an ISO 8601 time with an offset, such as '2030-01-31T09:00+01:00'";
+	const expected =
+		'a Temporal.Instant, a Temporal.ZonedDateTime, a Date or an ISO 8601 time with an ' +
+		"offset, such as '2030-01-31T09:00+01:00'";
 	return throwInvalid(value, option, expected);
 }
 

@@ -9,7 +9,7 @@ import {
 	type SqlType,
 } from '../db/sql-arguments';
 import { serializeValue } from '../db/storable';
-import type { Interval } from '../db/types';
+import type { Interval, Timestamp } from '../db/types';
 
 /**
  * Options for `enqueue` and `openBatch`. They override the definition's defaults. Pass `null` to
@@ -27,7 +27,7 @@ export interface EnqueueOptions {
 	 * The earliest time at which the job can start. A past time means now. Cannot be combined with
 	 * `delay`. A string must be in ISO 8601 format with an offset, as in `'2030-01-31T09:00Z'`.
 	 */
-	runAt?: Date | string;
+	runAt?: Timestamp;
 	/**
 	 * The job's group, up to 256 bytes. Within a queue, jobs with the same key run one at a time in
 	 * commit order (a FIFO group), unless the queue sets `groupConcurrency`. Defaults to no group.

@@ -38,10 +38,16 @@ export function joinTruncated(parts: string[], maxBytes = MAX_ERROR_BYTES): stri
 export const toAscii = (text: string) =>
 	text.replace(/[^\0-\x7f]/gu, (character) => `\\u{${character.codePointAt(0)!.toString(16)}}`);
 
-function directCauses(thrown: unknown): unknown[] {
+// If a cleanup throws while `using` unwinds from another error, returns both, the earlier first.
+export function suppressedErrors(thrown: unknown): unknown[] {
+	const error = thrown as MaybeObject;
+	return error?.name === 'SuppressedError' ? [error.suppressed, error.error] : [];
+}
+
+export function directCauses(thrown: unknown): unknown[] {
 	const error = thrown as MaybeObject;
 	const members: unknown[] = Array.isArray(error?.errors) ? error.errors : [];
-	return [...members, error?.cause].filter((cause) => cause != null);
+	return [...suppressedErrors(error), ...members, error?.cause].filter((cause) => cause != null);
 }
 
 // Returns the messages of the error's innermost causes, depth first.

@@ -5,7 +5,7 @@
 
 import { sqlstate } from '../db/database';
 import type { Awaitable, MaybeObject } from '../db/types';
-import { joinTruncated } from './error-text';
+import { joinTruncated, suppressedErrors } from './error-text';
 import { StepFailed } from './outcomes';
 import { serializeResult, type SerializedResult } from './step-result';
 
@@ -52,11 +52,16 @@ interface StepStore {
 	saveStep(name: string, result: SerializedResult): Awaitable<string>;
 }
 
+function messageOf(error: unknown): string {
+	const both = suppressedErrors(error).map(messageOf).filter(Boolean);
+	if (both.length > 0) return both.join('; then its cleanup failed: ');
+	const message = (error as Partial<Error> | null)?.message;
+	return typeof message === 'string' ? message : typeof error === 'string' ? error : '';
+}
+
 // Returns the message of a step's error, in a form that can be stored without change.
 export function failureMessage(error: unknown): string {
-	const message = (error as Partial<Error> | null)?.message;
-	const text = typeof message === 'string' ? message : typeof error === 'string' ? error : '';
-	return joinTruncated([text || 'the step failed'], MAX_MESSAGE_BYTES);
+	return joinTruncated([messageOf(error) || 'the step failed'], MAX_MESSAGE_BYTES);
 }
 
 export class FinalFailures {

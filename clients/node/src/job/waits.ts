@@ -3,7 +3,7 @@
 import { checkOptions } from '../db/check-options';
 import type { SqlValue } from '../db/database';
 import { serializeValue } from '../db/storable';
-import type { Interval } from '../db/types';
+import type { Interval, Timestamp } from '../db/types';
 import {
 	throwInvalid,
 	textParam,
@@ -15,7 +15,7 @@ import type { Lifecycle } from './lifecycle';
 
 export interface SuspendOptions {
 	timeout?: Interval;
-	runAt?: Date | string;
+	runAt?: Timestamp;
 	anyOf?: readonly string[];
 }
 

@@ -29,8 +29,7 @@ export function planRetry(
 	// compare texts, because a child process sends a new copy each time.
 	const failure = `${run.attemptsUsed} ${errorText(error)}`;
 	const plans = (run.retryPlans ??= new Map<string, RetryPlan>());
-	if (!plans.has(failure)) plans.set(failure, callBackoff(backoff, run, error, log));
-	return plans.get(failure)!;
+	return plans.getOrInsertComputed(failure, () => callBackoff(backoff, run, error, log));
 }
 
 function callBackoff(

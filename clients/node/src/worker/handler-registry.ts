@@ -23,12 +23,9 @@ export class HandlerRegistry<Entry extends Named = Registration> {
 
 	add(definition: Entry): void {
 		const { queue, name } = definition;
-		if (!this.#byQueue.has(queue)) {
-			this.#byQueue.set(queue, new Map());
-			if (queue.endsWith('*'))
-				this.#patterns = [...this.#patterns, queue].sort((a, b) => b.length - a.length);
-		}
-		this.#byQueue.get(queue)!.set(name, definition);
+		if (queue.endsWith('*') && !this.#byQueue.has(queue))
+			this.#patterns = [...this.#patterns, queue].sort((a, b) => b.length - a.length);
+		this.#byQueue.getOrInsert(queue, new Map()).set(name, definition);
 		this.#limits = undefined;
 	}
 

@@ -16,7 +16,7 @@ export function groupQueuesByPool<Queue>(
 ): [size: number, queues: Queue[]][] {
 	const queuesByPool = new Map<unknown, Set<Queue>>();
 	for (const [tx, queue] of uses) {
-		if (poolSize(tx)) queuesByPool.set(tx, new Set(queuesByPool.get(tx)).add(queue));
+		if (poolSize(tx)) queuesByPool.getOrInsert(tx, new Set()).add(queue);
 	}
 	return [...queuesByPool].map(([pool, queues]) => [poolSize(pool), [...queues]]);
 }

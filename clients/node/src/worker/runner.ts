@@ -580,8 +580,7 @@ export class JobRunner {
 				this.#log.job('error', run, `is stuck: ${reason}`);
 			}
 			this.stuck.add(run);
-			if (!deadlines.has(run.slots)) deadlines.set(run.slots, []);
-			if (hasSlot) deadlines.get(run.slots)!.push(run.deadline);
+			if (hasSlot) deadlines.getOrInsert(run.slots, []).push(run.deadline);
 		}
 		const full = [...deadlines].filter(([{ limit }, all]) => limit > 0 && all.length >= limit);
 		return new Map(full.map(([slots, all]) => [slots, Math.max(...all)]));

@@ -3,8 +3,20 @@
 import type { Logger } from '../client/logger';
 import { checkOptions } from '../db/check-options';
 import { isConnection, type Database } from '../db/database';
-import { booleanParam, checkChoice, integerParam, throwInvalid, textParam } from '../db/values';
+import type { Milliseconds } from '../db/types';
+import {
+	booleanParam,
+	checkChoice,
+	integerParam,
+	throwInvalid,
+	textParam,
+	toMilliseconds,
+} from '../db/values';
 import type { JobMiddleware } from '../job/middleware';
+
+const DEFAULT_STOP_AFTER_MS = 25000;
+const DEFAULT_STUCK_AFTER_MS = 10000;
+const DEFAULT_HEARTBEAT_INTERVAL_MS = 10000;
 
 /** Options for a {@link Worker}. */
 export interface WorkerOptions {
@@ -46,18 +58,18 @@ export interface WorkerOptions {
 	 * The shutdown grace period in milliseconds, or `Infinity`. Handlers still running after it are
 	 * aborted. Defaults to 25000.
 	 */
-	stopAfter?: number;
+	stopAfter?: Milliseconds;
 	/**
 	 * How long a handler may keep running after being aborted before it counts as stuck, in
 	 * milliseconds. If stuck handlers fill all of a queue's slots, the worker stops with
 	 * {@link Stuck}. Defaults to 10000.
 	 */
-	stuckAfter?: number;
+	stuckAfter?: Milliseconds;
 	/**
 	 * The time between heartbeats in milliseconds. Heartbeats renew leases and deliver
 	 * cancellations. Defaults to 10000, and is capped at a third of the lease.
 	 */
-	heartbeatInterval?: number;
+	heartbeatInterval?: Milliseconds;
 	/**
 	 * The maximum number of jobs per queue to claim before a slot is free. The worker only
 	 * prefetches when jobs are quick. Defaults to 1000, and 0 disables prefetching.
@@ -126,7 +138,7 @@ export function checkWorkerArguments(database: Database, options: WorkerOptions)
 		);
 	}
 	checkOptions(options, WORKER_OPTIONS);
-	const { name, version, health, groups, prefetch, heartbeatInterval: heartbeat } = options;
+	const { name, version, health, groups, prefetch } = options;
 	if (name != null) textParam(name, 'name');
 	if (version != null) textParam(version, 'version');
 	if (health !== undefined) integerParam(health, 'the health port');
@@ -137,14 +149,24 @@ export function checkWorkerArguments(database: Database, options: WorkerOptions)
 	if (prefetch !== undefined && !(Number.isInteger(prefetch) && prefetch >= 0)) {
 		throw new RangeError(`prefetch must be a non-negative integer, not ${prefetch}`);
 	}
-	if (heartbeat !== undefined && !(Number.isFinite(heartbeat) && heartbeat >= 1)) {
-		throwInvalid(heartbeat, 'heartbeatInterval', 'a positive number of milliseconds');
+}
+
+// Validates a worker's durations, and returns them in milliseconds.
+export function workerDurations({
+	stopAfter = DEFAULT_STOP_AFTER_MS,
+	stuckAfter = DEFAULT_STUCK_AFTER_MS,
+	heartbeatInterval = DEFAULT_HEARTBEAT_INTERVAL_MS,
+}: WorkerOptions): { stopAfter: number; stuckAfter: number; heartbeatInterval: number } {
+	stopAfter = toMilliseconds(stopAfter, 'stopAfter');
+	stuckAfter = toMilliseconds(stuckAfter, 'stuckAfter');
+	heartbeatInterval = toMilliseconds(heartbeatInterval, 'heartbeatInterval');
+	if (!(Number.isFinite(heartbeatInterval) && heartbeatInterval >= 1)) {
+		throwInvalid(heartbeatInterval, 'heartbeatInterval', 'a positive number of milliseconds');
 	}
-	for (const ms of [options.stopAfter, options.stuckAfter]) {
-		if (ms !== undefined && !(typeof ms === 'number' && ms >= 0)) {
-			throw new RangeError(
-				'stopAfter and stuckAfter must each be a non-negative number of milliseconds',
-			);
-		}
+	if (![stopAfter, stuckAfter].every((ms) => typeof ms === 'number' && ms >= 0)) {
+		throw new RangeError(
+			'stopAfter and stuckAfter must each be a non-negative number of milliseconds',
+		);
 	}
+	return { stopAfter, stuckAfter, heartbeatInterval };
 }

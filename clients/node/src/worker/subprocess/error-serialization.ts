@@ -3,7 +3,7 @@
 
 import { inspect } from 'util';
 import type { MaybeObject } from '../../db/types';
-import { DETAIL_PROPERTIES } from '../../job/error-text';
+import { DETAIL_PROPERTIES, directCauses } from '../../job/error-text';
 import { Snooze, Discard, RetryIn, LeaseEnded, Suspended, WorkflowError } from '../../job/outcomes';
 
 export type SerializedError =
@@ -35,7 +35,7 @@ export function serializeError(thrown: unknown, depth = 0): SerializedError {
 	const isCopied = (name: string) => ['string', 'number', 'boolean'].includes(typeof error[name]);
 	// A backoff function may need the application's own properties, such as retryAfter.
 	const names = [...COPIED_PROPERTIES, ...Object.keys(error)].filter(isCopied);
-	const inner = depth < MAX_CAUSE_DEPTH ? [error.errors, error.cause].flat().filter(Boolean) : [];
+	const inner = depth < MAX_CAUSE_DEPTH ? directCauses(error) : [];
 	return {
 		classIndex: ERROR_CLASSES.findIndex((errorClass) => error instanceof errorClass),
 		properties: Object.fromEntries(names.map((name) => [name, error[name]])),
