@@ -330,22 +330,27 @@ def test_beat_sends_periodic_tasks(start):
         ("pass", None),
         ("del Request.on_timeout", "Request.on_timeout"),
         ("del Mingle.compatible_transports", "Mingle.compatible_transports"),
-        ("app.steps['consumer'].add(HideBuffer)", "TaskPool._pool.outbound_buffer"),
+        ("celery.signals.worker_ready.connect(hide_buffer)", "TaskPool._pool.outbound_buffer"),
     ],
 )
 def test_worker_exits_if_celery_lacks_a_patched_attribute(removal, missing):
     program = f"""
-import celery, celery.bootsteps, celery.signals, jobq.celery
+import celery, celery.signals
 from celery.worker.consumer.mingle import Mingle
 from celery.worker.request import Request
-class HideBuffer(celery.bootsteps.StartStopStep):
-    def start(self, consumer):
-        del consumer.pool._pool.outbound_buffer
-app = celery.Celery(broker={URL!r})
+def hide_buffer(sender, **details):
+    pool = sender.pool._pool
+    class Renamed:
+        def __getattr__(self, name): return getattr(pool, name.replace("outbound", "renamed"))
+    sender.pool._pool = Renamed()
 {removal}
+import jobq.celery
 def leave(**details): raise SystemExit(0)
 celery.signals.worker_ready.connect(leave)
-app.worker_main(["worker", "-c", "1", "-Q", "patches", "--without-mingle", "--without-gossip"])
+app = celery.Celery(broker={URL!r})
+worker = app.Worker(concurrency=1, queues=["patches"], without_mingle=True, without_gossip=True)
+worker.start()
+raise SystemExit(worker.exitcode)
 """
     command = [sys.executable, "-c", program]
     worker = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)

@@ -31,7 +31,7 @@ def _require(label: str, owner: object, *paths: str) -> None:
                 f"jobq: Celery {celery.__version__} has no {label}.{path}, which the jobq broker"
                 " needs. Upgrade jobq-client, or go back to an earlier version of Celery and kombu."
             )
-            log.critical("%s", problem)  # once its pool has started, Celery exits without a message
+            log.critical("%s", problem)  # app.worker_main() would swallow the exit message
             raise SystemExit(problem) from None
 
 
