@@ -194,7 +194,8 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		must(json.Unmarshal(list[0], &name))
 		err := act(ctx, job, tx, name, list[1], result)
 		var step any
-		if failed, ok := errors.AsType[*jobq.StepFailed](err); ok {
+		failed, ok := errors.AsType[*jobq.StepFailed](err)
+		if ok {
 			step = failed.Step
 		} else if !errors.As(err, new(*jobq.ChildFailed)) {
 			return err
