@@ -556,20 +556,19 @@ def report(subscription: Any) -> None:
 
 
 def enqueue_each(job: Any, name: str, payloads: list[Any]) -> list[str | None]:
-    """Enqueues concurrently. Each call checks out a connection, and commits on its own."""
+    """Enqueues concurrently, with one call on the pool for each payload."""
     from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
     settings: dict[str, Any] = {"kwargs": {"autocommit": True, "prepare_threshold": None}}
 
     def enqueue(pool: Any, payload: Any) -> str | None:
-        with contextlib.suppress(psycopg.Error), pool.connection() as db:
-            return str(job.enqueue(db, payload, queue=name))
+        with contextlib.suppress(psycopg.Error):
+            return str(job.enqueue(pool, payload, queue=name))
         return None
 
     async def enqueue_async(pool: Any, payload: Any) -> str | None:
         with contextlib.suppress(psycopg.Error):
-            async with pool.connection() as db:
-                return str(await job.enqueue(db, payload, queue=name))
+            return str(await job.enqueue(pool, payload, queue=name))
         return None
 
     async def gather() -> list[str | None]:

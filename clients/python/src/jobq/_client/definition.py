@@ -43,7 +43,7 @@ from .._job.result_codec import RETURN_NOTHING, ResultCodec, codec_for
 from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
 from .._text import UnreadableJson, interval
 from ..errors import ResultDropped, dropped_reason, raise_if_outcome
-from . import declared_schedules
+from . import declared_schedules, shared_enqueue
 from .enqueue import check_derived_key, parse_job_id, parse_job_ids, send_jobs
 
 Function = Callable[..., Any]
@@ -401,7 +401,7 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
         """
         drivers.check_connection(db)
         plan = self._enqueue_plan("enqueue", [payload], options, parse_job_id, name=self.name)
-        return drivers.run_plan(db, plan)
+        return shared_enqueue.run_plan(db, plan)
 
     @overload
     def enqueue_many(  # type: ignore[overload-overlap]

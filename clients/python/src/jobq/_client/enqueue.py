@@ -14,6 +14,8 @@ from .._literals import SignalStatus
 from .calls import IF_QUEUE_EXISTS
 from .schedules import schedule_in_same_queue
 
+ENQUEUE_SQL = "SELECT jobq._enqueue({}, {}, {}, NULL)"
+ENQUEUE_WITH_OPTIONS_SQL = "SELECT jobq._enqueue({}, {}, {}, {})"
 _JSONB_PARAM = "CAST({} AS text)::jsonb"
 
 
@@ -53,11 +55,11 @@ def enqueue_statement(
     job_options = encode_job_options(options)
     values: list[str | None] = [queue, payload, job_options.pop("name", None)]
     if not job_options:
-        return "SELECT jobq._enqueue({}, {}, {}, NULL)", values
+        return ENQUEUE_SQL, values
     headers = job_options.pop("headers", None)
     parts = [f'"headers":{to_jsonb(headers, "headers")}'] if headers is not None else []
     parts += [f'"{name}":{_text.to_json(text)}' for name, text in job_options.items()]
-    return "SELECT jobq._enqueue({}, {}, {}, {})", [*values, "{" + ",".join(parts) + "}"]
+    return ENQUEUE_WITH_OPTIONS_SQL, [*values, "{" + ",".join(parts) + "}"]
 
 
 def parse_job_id(rows: Rows) -> int:

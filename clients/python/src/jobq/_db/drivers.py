@@ -308,7 +308,7 @@ def run_plan[T](
     Errors are thrown into the generator. This lets sync and async connections share the same code.
     """
     if is_async(db):
-        return _run_plan_async(db, plan, fetch_async)
+        return run_plan_async(db, plan, fetch_async)
     try:
         step = next(plan)
         while True:
@@ -326,7 +326,8 @@ def run_plan[T](
         return stop.value  # type: ignore[no-any-return]
 
 
-async def _run_plan_async[T](db: Any, plan: QueryPlan[T], fetch_async: Fetch[Awaitable[Rows]]) -> T:
+async def run_plan_async[T](db: Any, plan: QueryPlan[T], fetch_async: Fetch[Awaitable[Rows]]) -> T:
+    """Like `run_plan`, for a `db` that is known to be async."""
     try:
         step = next(plan)
         while True:
