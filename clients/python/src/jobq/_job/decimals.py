@@ -6,6 +6,7 @@ Until then, a number that a float may not hold exactly is represented as a Decim
 """
 
 import json
+import re
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
@@ -14,6 +15,9 @@ Schema = dict[str, Any]
 
 # The keys under which a schema holds another schema for the same value.
 _INNER_SCHEMA_KEYS = ("schema", "json_schema", "lax_schema", "arguments_schema")
+
+# A pattern that starts with a literal is much faster to search for than one alternation.
+_FRACTION_ENDINGS = [re.compile(start + r"\d+(?:[,\]}\s]|$)") for start in (r"\.", "e[+-]")]
 
 _decode = json.JSONDecoder(parse_float=Decimal).raw_decode
 
@@ -33,13 +37,9 @@ def restore_digits(value: Any, exact: Any) -> Any:
     return exact if is_same else value
 
 
-def _has_fraction(value: Any) -> bool:
-    """Whether there is any number to quote. pydantic itself writes a Decimal as a string."""
-    if isinstance(value, dict):
-        return any(map(_has_fraction, value.values()))
-    if isinstance(value, list):
-        return any(map(_has_fraction, value))
-    return isinstance(value, (float, Decimal))
+def may_have_fraction(text: str) -> bool:
+    """Whether JSON may have a number to quote. pydantic itself writes a Decimal as a string."""
+    return "Infinity" in text or any(pattern.search(text) for pattern in _FRACTION_ENDINGS)
 
 
 def all_schemas(node: Any) -> Iterator[Schema]:
@@ -63,7 +63,7 @@ class DecimalFields:
 
     def quote(self, value: Any) -> Any:
         """Copies parsed JSON, with strings in place of the numbers for Decimal fields."""
-        return self._quote(value, [self._root]) if self.exist and _has_fraction(value) else value
+        return self._quote(value, [self._root])
 
     def _quote(self, value: Any, schemas: list[Schema]) -> Any:
         if not (schemas and isinstance(value, dict | list | float | Decimal)):

@@ -5,16 +5,24 @@ import dataclasses
 import datetime
 import functools
 import json
+import re
+from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
 from .._db.json import as_stored
 from .._db.value_check import Mode, check_strings, member_path, to_jsonb
-from .decimals import DecimalFields, Schema, all_schemas
+from .decimals import DecimalFields, Schema, all_schemas, may_have_fraction
+from .schema_traits import Traits, traits_of
 from .validation_errors import validate_privately
 
 _DUMP_OPTIONS: dict[str, Any] = {"by_alias": True, "round_trip": True, "warnings": False}
-_SCALAR_TYPES = frozenset((str, int, float, bool, type(None)))
+_SCALAR_TYPES = frozenset((str, int, float, bool, type(None), Decimal, UUID))
 _encode = json.JSONEncoder(default=float).encode  # a Decimal here stands for a JSON number
+# Text that jsonb would reject or change, or that may hide a lone surrogate. It can also occur in a
+# harmless string, which then only takes longer to check.
+_SUSPECT_TEXTS = ("\\u0000", "\N{REPLACEMENT CHARACTER}", "NaN", "Infinity")
+_LARGE_FLOAT = re.compile(r"e\+?\d+(?:[,\]}]|$)")
 
 
 class DeclaredType:
@@ -34,6 +42,10 @@ class DeclaredType:
     def _decimals(self) -> DecimalFields:
         return DecimalFields(self._schema)
 
+    @functools.cached_property
+    def _traits(self) -> Traits:
+        return traits_of(self._schema)
+
     @property
     def has_decimals(self) -> bool:
         return self._decimals.exist
@@ -44,11 +56,43 @@ class DeclaredType:
 
     def restore(self, value: Any) -> Any:
         """Converts parsed JSON to this type. Raises ValueError if it doesn't match."""
-        return validate_privately(self._adapter.validate_json, _encode(self._decimals.quote(value)))
+        text = _encode(value)
+        if self._decimals.exist and may_have_fraction(text):
+            text = _encode(self._decimals.quote(value))
+        return validate_privately(self._adapter.validate_json, text)
+
+    def may_have_unset_fields(self, value: Any, text: str) -> bool:
+        """Whether to search for unset fields in a value, given its JSON from `serialize`."""
+        if not self.has_models:
+            return False
+        if not self._traits.has_reliable_equality:  # the JSON may not show every field
+            return True
+        return self._adapter.dump_json(value, exclude_unset=True, **_DUMP_OPTIONS) != text.encode()
 
     def serialize(self, value: Any, name: str, mode: Mode) -> str:
         """Returns the value as JSON. Raises TypeError or ValueError if it doesn't round-trip."""
-        plain = json.loads(self._dump(value, name))
+        text = self._dump(value, name).decode()
+        if self._is_certainly_lossless(value, text, mode):
+            return text
+        return self._check_fully(value, text, name, mode)
+
+    def _is_certainly_lossless(self, value: Any, text: str, mode: Mode) -> bool:
+        """The fast path. It must accept nothing that `_check_fully` would refuse."""
+        if not self._traits.ignores_key_order:
+            return False
+        if any(map(text.__contains__, _SUSPECT_TEXTS)) or _LARGE_FLOAT.search(text):
+            return False
+        try:
+            restored = self._adapter.validate_json(text)
+            if self._traits.has_reliable_equality:
+                return bool(value == restored)
+        except Exception:  # the full check raises this again, without quoting the value
+            return False
+        return _find_change(value, restored, "", mode) is None
+
+    def _check_fully(self, value: Any, dumped: str, name: str, mode: Mode) -> str:
+        """Imitates jsonb, and walks the value to find any difference. Returns the JSON to store."""
+        plain = json.loads(dumped)
         text = to_jsonb(plain, name)
         try:
             restored = self.restore(as_stored(plain))
@@ -81,7 +125,7 @@ def fields_of(value: Any) -> dict[str, Any] | None:
         return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
     if not hasattr(value, "__pydantic_fields_set__"):
         return None
-    fields = {name: getattr(value, name, None) for name in type(value).model_fields}
+    fields = {name: getattr(value, name, None) for name in type(value).__pydantic_fields__}
     for name in ("__pydantic_extra__", "__pydantic_private__"):
         fields |= getattr(value, name, None) or {}
     return fields

@@ -12,7 +12,7 @@ from .._db.value_check import Mode, WrongType, to_jsonb
 from . import unset_fields
 from .annotations import get_parameters, is_json_type, namespace_of, resolve
 from .custom_parse import Parse, call_parse, check_parsed, check_stable
-from .decimals import parse_exactly, restore_digits
+from .decimals import may_have_fraction, parse_exactly, restore_digits
 from .declared_type import DeclaredType
 
 
@@ -53,7 +53,7 @@ class PayloadCodec:
         Pass the JSON text too, unless floats hold all of its numbers exactly.
         """
         if (declared := self._declared) is not None:
-            if text is not None and declared.has_decimals:
+            if text is not None and declared.has_decimals and may_have_fraction(text):
                 payload = restore_digits(payload, parse_exactly(text))
             restored = declared.restore(payload)
         elif self._parse is not None:
@@ -68,8 +68,11 @@ class PayloadCodec:
         """Returns the headers to store with a payload, given its JSON and the caller's headers."""
         if isinstance(headers, Mapping) and unset_fields.UNSET_KEY in headers:  # another payload's
             headers = {key: item for key, item in headers.items() if key != unset_fields.UNSET_KEY}
-        may_have_models = self._declared.has_models if self._declared else self._parse is not None
-        if may_have_models and (unset := unset_fields.to_header(payload, text)):
+        if self._declared is None:
+            may_have_unset = self._parse is not None
+        else:
+            may_have_unset = self._declared.may_have_unset_fields(payload, text)
+        if may_have_unset and (unset := unset_fields.to_header(payload, text)):
             return {**(headers or {}), unset_fields.UNSET_KEY: unset}
         return headers
 

@@ -74,7 +74,7 @@ class ResultCodec:
         """Returns a new value for parsed JSON. Raises ValueError if that has another type."""
         if self._declared is None:
             return as_stored(stored)
-        if not self._declared.has_models:
+        if not (self._declared.has_models and unset_fields.UNSET_KEY in repr(stored)):
             return self._declared.restore(stored)
         result = self._declared.restore(unset_fields.without_marks(stored))
         unset_fields.apply_marks(result, stored)

@@ -5,70 +5,102 @@ step or child job has no place for that, so each model in its result gets an ext
 """
 
 import dataclasses
+import functools
 import json
 import zlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from .._db.json import as_stored
 
 UNSET_KEY = "jobq_unset"
 
+_CONTAINERS = (dict, list)
 
-def _models(value: Any, plain: Any, path: str = "") -> Iterator[tuple[str, Any, dict[str, Any]]]:
-    """Yields the path, model and JSON object of each model in a value whose JSON is `plain`."""
-    members: Iterable[tuple[Any, Any]] = ()
-    if getattr(type(value), "__pydantic_root_model__", False):
-        yield from _models(value.root, plain, path)
-    elif type(plain) is list and isinstance(value, Sequence):
-        members = zip(range(len(plain)), value, strict=False)
+type _Models = list[tuple[str, Any, dict[str, Any]]]
+
+
+def _models(value: Any, plain: Any) -> _Models:
+    """Returns the path, model and JSON object of each model in a value whose JSON is `plain`."""
+    found: _Models = []
+    _collect(value, plain, "", found)
+    return found
+
+
+def _collect(value: Any, plain: Any, path: str, found: _Models) -> None:
+    kind, keys = _layout(value.__class__)
+    if kind == "root":
+        _collect(value.root, plain, path, found)
+    elif type(plain) is list:
+        if kind == "sequence":
+            for n, (item, inner) in enumerate(zip(value, plain, strict=False)):
+                if type(inner) in _CONTAINERS:
+                    _collect(item, inner, f"{path}/{n}", found)
     elif type(plain) is not dict:
         return
-    elif isinstance(value, Mapping):  # only strings are the same as keys in JSON
+    elif kind == "mapping":  # only strings are the same as keys in JSON
         is_text = all(type(key) is str for key in value)
         members = value.items() if is_text else zip(plain, value.values(), strict=False)
-    elif (is_model := hasattr(value, "__pydantic_fields_set__")) or dataclasses.is_dataclass(value):
-        if is_model:
-            yield path, value, plain
-        members = [(key, getattr(value, name, None)) for name, key in _json_keys(value).items()]
-    for key, item in members:
-        if type(inner := plain[key] if type(plain) is list else plain.get(key)) in (dict, list):
-            yield from _models(item, inner, f"{path}/{key}")
+        for key, item in members:
+            if type(inner := plain.get(key)) in _CONTAINERS:
+                _collect(item, inner, f"{path}/{key}", found)
+    else:
+        if kind == "model":
+            found.append((path, value, plain))
+        for name, key in keys.items():
+            if type(inner := plain.get(key)) in _CONTAINERS:
+                _collect(getattr(value, name, None), inner, f"{path}/{key}", found)
 
 
-def _json_keys(value: Any) -> dict[str, str]:
-    if (fields := getattr(type(value), "__pydantic_fields__", None)) is None:
-        return {field.name: field.name for field in dataclasses.fields(value)}
-    return {name: field.serialization_alias or name for name, field in fields.items()}
+@functools.lru_cache(1000)
+def _layout(cls: Any) -> tuple[str, dict[str, str]]:
+    """Returns what kind of class this is, and the JSON key for each of its fields."""
+    if getattr(cls, "__pydantic_root_model__", False):
+        return "root", {}
+    if issubclass(cls, Mapping):
+        return "mapping", {}
+    kind = "model" if hasattr(cls, "__pydantic_fields_set__") else "other"
+    if (fields := getattr(cls, "__pydantic_fields__", None)) is not None:
+        return kind, {name: field.serialization_alias or name for name, field in fields.items()}
+    if dataclasses.is_dataclass(cls):
+        return kind, {field.name: field.name for field in dataclasses.fields(cls)}
+    return "sequence" if issubclass(cls, Sequence) else kind, {}
 
 
-def _checksums(model: Any, plain: dict[str, Any], names: Iterable[str]) -> set[str]:
-    """Labels each field with its stored value, so that a field that is edited counts as set."""
-    keys = _json_keys(model)
-    texts = {name: json.dumps(as_stored(plain.get(keys[name]))) for name in names}
-    return {f"{name}:{zlib.crc32(text.encode()):x}" for name, text in texts.items()}
+def _json_keys(model: Any) -> dict[str, str]:
+    return _layout(model.__class__)[1]
+
+
+def _label(name: str, stored: Any) -> str:
+    """Labels a field with its stored value, so that a field that is edited counts as set."""
+    text = "null" if stored is None else json.dumps(as_stored(stored))
+    return f"{name}:{zlib.crc32(text.encode()):x}"
 
 
 def to_header(payload: Any, text: str) -> dict[str, list[str]]:
     """Returns the paths of the payload's models, grouped by their unset fields."""
     header: dict[str, list[str]] = {}
     for path, model, plain in _models(payload, json.loads(text)):
-        if unset := type(model).model_fields.keys() - model.model_fields_set:
-            header.setdefault(" ".join(sorted(_checksums(model, plain, unset))), []).append(path)
+        keys = _json_keys(model)
+        if unset := keys.keys() - model.model_fields_set:
+            labels = sorted([_label(name, plain.get(keys[name])) for name in unset])
+            header.setdefault(" ".join(labels), []).append(path)
     return header
 
 
 def apply_header(payload: Any, stored: Any, header: dict[str, list[str]]) -> None:
-    unset = {path: fields for fields, paths in header.items() for path in paths}
+    unset = {path: labels for labels, paths in header.items() for path in paths}
     for path, model, plain in _models(payload, stored):
-        if path in unset:
-            same = _checksums(model, plain, type(model).model_fields) & set(unset[path].split())
-            model.model_fields_set.difference_update(label.split(":")[0] for label in same)
+        keys = _json_keys(model)
+        for label in unset.get(path, "").split():
+            name = label.partition(":")[0]
+            if name in keys and label == _label(name, plain.get(keys[name])):
+                model.model_fields_set.discard(name)
 
 
 def add_marks(result: Any, stored: Any) -> None:
-    for _, model, plain in list(_models(result, stored)):
-        if unset := type(model).model_fields.keys() - model.model_fields_set:
+    for _, model, plain in _models(result, stored):
+        if unset := _json_keys(model).keys() - model.model_fields_set:
             plain[UNSET_KEY] = sorted(unset)
 
 
