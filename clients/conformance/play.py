@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import math
 import os
 import re
 import shlex
@@ -290,6 +291,11 @@ class Play:
             if self.adapters[name].wait(dict(row, event=event), self.limit) is None:
                 raise Failure("%s did not emit the event with %s" % (name, json.dumps(row)))
 
+    def do_events(self, rest):
+        """events A EVENT: returns every such event so far"""
+        name, event = rest.split()
+        return [m for m in self.adapters[name].messages if m.get("event") == event]
+
     def do_silent(self, rest):
         """silent A EVENT [MEMBERS]: fails if any unconsumed event matches"""
         name, event, *members = rest.split(" ", 2)
@@ -495,8 +501,9 @@ class Play:
         return sum(text.encode() in statement for statement in self.proxies[name].statements)
 
     def do_hold(self, rest):
-        """hold A: accepts new connections from A, but never responds to them"""
-        self.proxies[rest].holding = True
+        """hold A [NUMBER]: accepts new connections from A, but never responds to them"""
+        name, *number = rest.split()
+        self.proxies[name].to_hold = int(number[0]) if number else math.inf
 
     def do_withhold(self, rest):
         """withhold A TEXT: holds back a response if it or its statement contains TEXT"""

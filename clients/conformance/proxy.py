@@ -137,7 +137,8 @@ class Proxy:
         self.statements = []  # every statement that the worker has executed
         self.delivering = threading.Event()
         self.cancels = 0  # number of cancel requests forwarded
-        self.holding = self.closed = False
+        self.closed = False
+        self.to_hold = 0  # how many more new connections get no response
         self.held = []
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
@@ -149,7 +150,8 @@ class Proxy:
                 client, _ = self.listener.accept()
             except OSError:
                 return
-            if self.holding:
+            if self.to_hold > 0:
+                self.to_hold -= 1
                 self.held.append(client)
                 continue
             try:

@@ -107,6 +107,10 @@ class Runner:
 
     def run(self, title, scenario, program, way):
         """Runs a scenario and prints the result."""
+        if reason := scenario.exempt.get(title.partition(",")[0]):
+            with self.lock:
+                print("# %s: %s: cannot occur, because %s" % (title, scenario.name, reason))
+            return
         start = time.monotonic()
         failure = self.play(scenario, program, way)
         with self.lock:

@@ -11,6 +11,7 @@ class Scenario:
         self.name, self.line = name, line
         self.steps = []  # (line number, text) pairs
         self.modes = MODES
+        self.exempt = {}  # for each library in which the fault cannot occur, the reason
         self.chaos = False  # a slow scenario, skipped by default
 
     def uses(self, *kinds):
@@ -40,6 +41,9 @@ def read(path):
                 scenarios[-1].steps[-1] = (start, before + " " + text)
             elif text.startswith("only "):
                 scenarios[-1].modes = (text[5:],)
+            elif text.startswith("not in "):
+                library, reason = text.removeprefix("not in ").split(": ", 1)
+                scenarios[-1].exempt[library] = reason
             elif text == "chaos":
                 scenarios[-1].chaos = True
             else:

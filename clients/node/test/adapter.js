@@ -8,6 +8,7 @@ const { setTimeout: sleep } = require('timers/promises');
 const { Pool } = require('pg');
 const jobq = require('..');
 const drivers = require('./drivers');
+const { enqueueEach } = require('./enqueue-each');
 const programs = require('./programs');
 
 const url = process.env.JOBQ_URL;
@@ -409,14 +410,7 @@ async function runInTransaction(tx, { queue, jobs, ahead }) {
 const commands = {
 	enqueue: (c) => within(c, (tx) => jobOf(c).enqueue(tx, c.payload, camel(c.options))),
 	enqueue_many: (c) => within(c, (tx) => jobOf(c).enqueueMany(tx, c.payloads, camel(c.options))),
-	enqueue_each: (c) =>
-		Promise.all(
-			c.payloads.map((payload) =>
-				jobOf(c)
-					.enqueue(pool, payload)
-					.catch(() => null),
-			),
-		),
+	enqueue_each: (c) => enqueueEach(url, jobOf(c), c, tell),
 	batch: (c) =>
 		within(c, async (tx) => {
 			const batch = await jobOf(c).openBatch(tx, c.payload, camel(c.options));

@@ -6,7 +6,6 @@ Handlers are async by default. If JOBQ_THREADS is set, they are sync functions t
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import contextvars
 import ctypes
@@ -555,35 +554,6 @@ def report(subscription: Any) -> None:
         asyncio.run(read())
 
 
-def enqueue_each(job: Any, name: str, payloads: list[Any]) -> list[str | None]:
-    """Enqueues concurrently, with one call on the pool for each payload."""
-    from psycopg_pool import AsyncConnectionPool, ConnectionPool
-
-    settings: dict[str, Any] = {"kwargs": {"autocommit": True, "prepare_threshold": None}}
-
-    def enqueue(pool: Any, payload: Any) -> str | None:
-        with contextlib.suppress(psycopg.Error):
-            return str(job.enqueue(pool, payload, queue=name))
-        return None
-
-    async def enqueue_async(pool: Any, payload: Any) -> str | None:
-        with contextlib.suppress(psycopg.Error):
-            return str(await job.enqueue(pool, payload, queue=name))
-        return None
-
-    async def gather() -> list[str | None]:
-        async with AsyncConnectionPool(URL, min_size=4, **settings) as pool:
-            return await asyncio.gather(*(enqueue_async(pool, payload) for payload in payloads))
-
-    if not THREADS:
-        return asyncio.run(gather())
-    with (
-        ConnectionPool(URL, min_size=4, **settings) as pool,
-        concurrent.futures.ThreadPoolExecutor(len(payloads)) as threads,
-    ):
-        return list(threads.map(functools.partial(enqueue, pool), payloads))
-
-
 def perform(command: dict[str, Any]) -> Any:
     cmd = command["cmd"]
     name = command.get("queue")
@@ -599,7 +569,9 @@ def perform(command: dict[str, Any]) -> Any:
         ids = transact(driver, URL, lambda db: job.enqueue_many(db, payloads, **options), rollback)
         return [str(job_id) for job_id in ids]
     if cmd == "enqueue_each":
-        return enqueue_each(job, command["queue"], command["payloads"])
+        from enqueue_each import enqueue_each  # most adapters never need a pool
+
+        return enqueue_each(URL, job, command)
     if cmd == "batch":
 
         def batch(db: Any) -> int:

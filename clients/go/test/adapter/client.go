@@ -10,7 +10,6 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -62,21 +61,6 @@ func withHeaders(
 		return next(ctx)
 	}
 	return kind.WithAroundEnqueue(setHeaders)
-}
-
-// enqueueEach enqueues the payloads concurrently, and returns their IDs, with nil for a failure.
-func enqueueEach(kind jobq.Definition[json.RawMessage], payloads []json.RawMessage) []any {
-	ids := make([]any, len(payloads))
-	var calls sync.WaitGroup
-	for i, payload := range payloads {
-		calls.Go(func() {
-			if id, err := kind.Enqueue(ctx, pool, payload); err == nil {
-				ids[i] = fmt.Sprint(id)
-			}
-		})
-	}
-	calls.Wait()
-	return ids
 }
 
 // sealing is set by the "middleware" command.

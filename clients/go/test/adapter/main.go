@@ -472,7 +472,8 @@ type command struct {
 	Job              string
 	Queues           jobq.Queues
 	Call, Key, Ahead string
-	Timeout          int
+	Timeout, Every   int
+	Hook             string
 	After            int64
 	Jobs             json.RawMessage // commands for run_all, ids for delete_jobs
 	Events           []jobq.EventName
@@ -514,7 +515,7 @@ func execute(c command) (result any, err error) {
 			return err
 		}
 	case "enqueue_each":
-		return enqueueEach(kind, c.Payloads), nil
+		return enqueueEach(kind, c), nil
 	case "batch":
 		do = func(db jobq.DB) error {
 			batch, err := kind.OpenBatch(ctx, db, c.Payload,
