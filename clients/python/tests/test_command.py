@@ -80,6 +80,8 @@ def test_jobs_and_payload_types_can_be_imported_lazily(db, queue, jobs, tmp_path
         f"@jobq.job(queue={queue!r})\ndef send(day: 'date'): return day.year"
     )
     db.execute("""SELECT jobq.enqueue(%s, '"2030-01-31"', name => 'send')""", [queue])
-    worker = run_worker(tmp_path, queue, "lazy from mail import send\nlazy import absent", *options)
+    worker = run_worker(
+        tmp_path, queue, "lazy from mail import send\nlazy from os import absent", *options
+    )
     assert jobs.column("result") == [2030], worker.stderr
     assert "cannot check whether app.absent is a job" in worker.stderr

@@ -322,6 +322,16 @@ def test_a_handler_without_parameters_needs_no_payload(db, queue, jobs):
         assert queue in [schedule.name for schedule in jobq.list_schedules(db)]
     with pytest.raises(TypeError, match="no parameter to receive payload"):
         sweep.enqueue(db, {"days": 3})
+    enqueue = """SELECT jobq.enqueue(%s, '{"days": 3}', name => 'sweep', max_attempts => 1)"""
+    (job_id,) = db.execute(enqueue, [queue]).fetchone()
+    with working(sweep):
+        assert jobs.states()[-1] == "dead"
+    assert "no parameter for it" in jobq.get_job(db, job_id).last_error
+    with pytest.raises(TypeError, match="first parameter is the payload"):
+
+        @jobq.job(queue=queue)
+        def tock(job: jobq.Job): ...
+
     with pytest.raises(TypeError, match='unsupported parameter "options"'):
         jobq.job(queue=queue)(lambda **options: None)
 

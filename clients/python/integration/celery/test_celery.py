@@ -254,7 +254,7 @@ def test_group_runs_in_order_without_blocking_other_tasks():
     "setting", ["on_retry => 'hold'", "on_retry => 'pass'", "group_concurrency => 2"]
 )
 def test_retry_fails_a_task_only_if_its_group_must_wait_for_it(start, setting):
-    queue = f"retry_{setting.split()[-1].strip("'")}"
+    queue = "retry_" + setting.split()[-1].strip("'")
     sql(f"SELECT jobq.create_queue(%s, {setting})", queue)
     worker = worker_of(start, queue, "-P", "solo")
     result = tasks.flaky.apply_async(queue=queue, headers={"jobq_group": "a"})

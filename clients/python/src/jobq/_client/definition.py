@@ -608,6 +608,8 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
     def handler_arguments(self, run: JobRun, db: object = None) -> tuple[Any, ...]:
         """Internal: builds the handler's arguments."""
         if self.arity == 0:
+            if run.payload is not None and run.payload != {}:
+                raise TypeError("the job has a payload, but its handler has no parameter for it")
             return ()
         payload = run.payload
         if type(payload) is UnreadableJson:
@@ -768,8 +770,13 @@ def job(
 
     def define(function: Function) -> Any:
         check_function("the handler", function)
-        has_payload = any(p.kind is not p.KEYWORD_ONLY for p in get_parameters(function))
-        return (Definition if has_payload else _DefinitionWithoutPayload)(
+        positional = [p for p in get_parameters(function) if p.kind is not p.KEYWORD_ONLY]
+        if positional and positional[0].annotation in (Job, "jobq.Job"):
+            raise TypeError(
+                "the handler's first parameter is the payload: if there is none, write"
+                " (_: None, job: jobq.Job), and pass None when you enqueue or schedule it"
+            )
+        return (Definition if positional else _DefinitionWithoutPayload)(
             function,
             queue,
             name,

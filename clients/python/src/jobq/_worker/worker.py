@@ -50,7 +50,7 @@ def _module_values(module: types.ModuleType) -> Iterator[object]:
         if type(value) is getattr(types, "LazyImportType", None):  # new in Python 3.15
             try:
                 value = getattr(module, name)
-            except ModuleNotFoundError as error:  # optional dependencies are often imported lazily
+            except ImportError as error:  # optional dependencies are often imported lazily
                 log.warning("cannot check whether %s.%s is a job: %s", module.__name__, name, error)
         yield value
 
