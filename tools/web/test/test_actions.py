@@ -21,8 +21,13 @@ COMPLETE = "SELECT jobq.complete(job_id, token)" + CLAIM
 FAIL = "SELECT jobq.fail(job_id, token, 'no', retry => false)" + CLAIM
 STEP_AND_FAIL = FAIL.replace("SELECT", "SELECT jobq.step(job_id, token, 'a'),")
 KEYED = "SELECT jobq.enqueue('{q}', '1', unique_key => 'k');"
-DEAD = KEYED + FAIL
-BLOCKED = 3 * READY + FAIL
+# Unlike a rejected job, this one can be retried without a confirmation.
+RUN_OUT = (
+    "SELECT jobq.alter_job((" + FIRST_JOB + "), max_attempts => 1);"
+    "SELECT jobq.fail(job_id, token, 'no')" + CLAIM
+)
+DEAD = KEYED + RUN_OUT
+BLOCKED = 3 * READY + RUN_OUT
 RETRYING = READY + "SELECT jobq.fail(job_id, token, 'no', '1 day')" + CLAIM
 SCHEDULE = "SELECT jobq.schedule('{q}', '30 2 29 2 *', '{q}');"
 WORKER = "SELECT jobq.report_worker('{q}', ARRAY['{q}']);"

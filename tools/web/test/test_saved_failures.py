@@ -90,7 +90,7 @@ def test_retry_replays_a_saved_failure_and_run_again_starts_over(web, open_page,
     page.wait_for_text(WARNING)
     assert page.accessibility_violations() == []
     maybe_take_pictures(page, f"saved-failure-dead-{group}")
-    page.click(retry)
+    (page.confirm if group else page.click)(retry)
     page.wait_until_gone("button", "Run again")
     assert web.sql("SELECT count(*) FROM jobq.steps") == [(5,)]
 
