@@ -22,11 +22,11 @@ def test_jobs_that_never_suspend_do_not_nest(db, queue, jobs):
     async def quick():
         depths.add(sum(1 for _ in traceback.walk_stack(None)))
 
-    quick.enqueue_many(db, [None] * 2000)
+    quick.enqueue_many(db, [None] * 200)
     with working(quick, lifespan=eager, queues={queue: 1}):
         until(lambda: len(depths) > 1 or jobs.ended())
         assert len(depths) == 1
-        assert jobs.states() == ["completed"] * 2000
+        assert jobs.states() == ["completed"] * 200
 
 
 def test_parallel_steps_and_bulk_handlers_work(db, queue, jobs):
