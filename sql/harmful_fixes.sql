@@ -6,7 +6,8 @@
 \set ECHO all
 CREATE VIEW shown AS SELECT queue, kind, masked(message) AS message, masked(fix) AS fix FROM jobq.problems();
 CREATE FUNCTION kill(queue text) RETURNS text LANGUAGE sql AS
-	$$SELECT jobq.fail(job_id, token, 'boom', retry => false) FROM jobq.dequeue(queue, group_batch => 1)$$;
+	$$SELECT jobq.alter_queue(queue, max_attempts => 1);
+	SELECT jobq.fail(job_id, token, 'boom') FROM jobq.dequeue(queue, group_batch => 1)$$;
 
 -- If a worker is unnamed, or has claimed another job in the meantime, the suggested end_leases()
 -- call is commented out. It would also affect the other unnamed workers, or the newer job.

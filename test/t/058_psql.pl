@@ -50,12 +50,13 @@ for (
 	sql("CREATE DATABASE $db TEMPLATE template0 ENCODING '$encoding' LOCALE 'C'");
 	sql("CREATE EXTENSION jobq; CREATE TABLE names AS
 			SELECT n, regexp_replace(n, '[^ -~\\x80-\\U0010ffff]', '.', 'g') AS q FROM unnest(ARRAY[$list]) n;
-		SELECT jobq.create_queue(q), jobq.enqueue(q, group_key => n), jobq.enqueue(q, group_key => n) FROM names",
+		SELECT jobq.create_queue(q, max_attempts => 1), jobq.enqueue(q, group_key => n),
+			jobq.enqueue(q, group_key => n) FROM names",
 		$db);
 	for my $how ('pasted', 'gexec')
 	{
 		my $from = q{FROM jobq.problems() WHERE kind IN ('group_blocked', 'queue_paused')};
-		sql(q{SELECT jobq.fail(job_id, token, n, retry => false) FROM names, jobq.dequeue(q, group_batch => 1);
+		sql(q{SELECT jobq.fail(job_id, token, n) FROM names, jobq.dequeue(q, group_batch => 1);
 			SELECT jobq.pause_queue(q, reason => n) FROM names}, $db);
 		is(sql("SELECT count(*) = 2 * (SELECT count(*) FROM names) $from", $db),
 			't', "$encoding: problems() reports two problems for each hostile name");
@@ -113,6 +114,7 @@ sql(q{SELECT jobq.drop_queue('shown', force => true)});
 
 # Recreate the queues and problems from examples/demo/application.py.
 sql(q{SELECT jobq.create_queue(q) FROM unnest('{documents,documents.model,mail,billing,reports}'::text[]) q;
+	SELECT jobq.alter_queue('billing', max_attempts => 1);
 	SELECT jobq.create_queue('webhooks', concurrency => 4, lease => '1 day');
 	SELECT count(*) FROM jobq.enqueue_many('webhooks', (SELECT jsonb_agg(n) FROM generate_series(1, 137) n));
 	SELECT count(jobq.enqueue('mail')) FROM generate_series(1, 20);
@@ -121,7 +123,7 @@ sql(q{SELECT jobq.create_queue(q) FROM unnest('{documents,documents.model,mail,b
 	SELECT jobq.fail(job_id, token,
 			'ConnectionRefusedError: mail.example.org:587 refused the connection', retry => false)
 		FROM jobq.dequeue('mail', 20);
-	SELECT jobq.fail(job_id, token, 'TimeoutError: the bank gave no answer', retry => false)
+	SELECT jobq.fail(job_id, token, 'TimeoutError: the bank gave no answer')
 		FROM jobq.dequeue('billing', group_batch => 1);
 	SELECT jobq.report_worker('hooks-2', '{webhooks}'), jobq.dequeue('webhooks', 4, worker => 'hooks-2')}
 );

@@ -1495,7 +1495,7 @@ def test_six_simultaneous_faults_can_be_handled_from_the_overview(web, open_page
 
     repair("video-1 stopped responding with 4 jobs", "Requeue 4 jobs", page.confirm)
     repair("ann in orders is blocked", "Retry 1 job", page.click)
-    repair("schedule nightly did not complete", "Retry 1 job", page.confirm)
+    repair("schedule nightly did not complete", "Retry 1 job", page.click)
     repair("reports appears hung", "Requeue", page.confirm)
     repair("Queue mail is paused", "Resume mail", page.click)
     row = page.get("row", "A handler for cleanup cannot run")
