@@ -215,15 +215,16 @@ def test_child_results_that_were_stored_with_another_type_are_plain_json(db, que
     assert type(seen[0]["cost"]) is float
 
 
+@pytest.mark.parametrize("has_middleware", [False, True])
 @pytest.mark.parametrize("padding", [0, 10_000])
-def test_decimal_fields_keep_the_digits_of_json_numbers(db, queue, jobs, padding):
+def test_decimal_fields_keep_the_digits_of_json_numbers(db, queue, jobs, padding, has_middleware):
     seen = []
 
     def add_field(job):
         job.payload["added"] = 1
         yield
 
-    @jobq.job(queue=queue, around_job=[add_field])
+    @jobq.job(queue=queue, around_job=[add_field] if has_middleware else [])
     def transfer(payload: Transfer):
         seen.append(payload)
 

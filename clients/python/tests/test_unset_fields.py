@@ -6,6 +6,7 @@ from typing import Annotated, Any, Literal
 
 import pydantic
 import pytest
+from conftest import working
 
 import jobq
 from jobq.testing import enqueued, run_all
@@ -90,6 +91,19 @@ def test_unset_fields_survive_payloads_steps_children_and_rounds(db, queue, hint
         run_all(db, [parent, typed, untyped, parsed])
         assert [jobq.get_job(db, job_id).state for job_id in ids] == ["completed"] * 2
     assert list(map(both_dumps, seen)) == [both_dumps(value)] * len(seen)
+
+
+@pytest.mark.parametrize(("hint", "value"), CASES.values(), ids=CASES)
+def test_unset_fields_survive_in_a_payload_that_is_validated_as_text(db, queue, jobs, hint, value):
+    padded = tuple[hint, str]
+    adapter, sent, seen = pydantic.TypeAdapter(padded), (value, "x" * 10_000), []
+    handler = define(queue, padded, lambda payload: seen.append(payload))
+    handler.enqueue(db, sent)
+    with working(handler):
+        assert jobs.states() == ["completed"]
+    assert seen == [sent]
+    dumps = [adapter.dump_python(copy, exclude_unset=True) for copy in (seen[0], sent)]
+    assert dumps[0] == dumps[1]
 
 
 def test_a_changed_default_does_not_change_a_stored_job(db, queue):

@@ -611,10 +611,12 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
             if run.payload is not None and run.payload != {}:
                 raise TypeError("the job has a payload, but its handler has no parameter for it")
             return ()
-        payload = run.payload
-        if type(payload) is UnreadableJson:
-            raise payload
-        payload = self.codec.restore(payload, run.payload_text, run.headers)
+        if (text := run.unparsed_payload) is not None and self.codec.can_restore_text(text):
+            payload = self.codec.restore_text(text, run.headers)
+        elif type(run.payload) is UnreadableJson:
+            raise run.payload
+        else:
+            payload = self.codec.restore(run.payload, run.payload_text, run.headers)
         return (payload,) if self.arity == 1 else (payload, Job(run), db)[: self.arity]
 
 

@@ -15,7 +15,7 @@ from .connection import Connection
 MAX_CLAIM_BYTES = 1_000_000
 # If claimed jobs average fewer characters than this, it is faster to parse the whole response at
 # once than job by job.
-LARGE_JOB_CHARS = 2000
+LARGE_JOB_CHARS = 600
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job before the worker goes idle
 IDLE_WAIT = 30.0  # maximum duration of an idle worker's jobq._wait() call, in seconds
 POLL_INTERVAL = 0.25  # seconds between calls to wait_for_job()'s callback
@@ -88,8 +88,13 @@ def parse_claim(response: str | None, sent_at: float) -> tuple[list[ClaimRow], f
 
 
 def _parse_job_line(line: str) -> ClaimRow:
-    fields = enumerate(line.removeprefix("[").split("\t"))
-    return [RawPayload(text) if i == _PAYLOAD_INDEX else _parse_value(text) for i, text in fields]
+    fields = line.removeprefix("[").split(",\t")
+    payload, fields[_PAYLOAD_INDEX] = RawPayload(fields[_PAYLOAD_INDEX]), "null"
+    row = _parse_value("[" + ",".join(fields))
+    if type(row) is not list:  # find the field that cannot be parsed
+        row = list(map(_parse_value, fields))
+    row[_PAYLOAD_INDEX] = payload
+    return row
 
 
 def _parse_value(text: str, decode: Callable[[str], tuple[Any, int]] = _decode) -> Any:

@@ -19,12 +19,7 @@ _INNER_SCHEMA_KEYS = ("schema", "json_schema", "lax_schema", "arguments_schema")
 # A pattern that starts with a literal is much faster to search for than one alternation.
 _FRACTION_ENDINGS = [re.compile(start + r"\d+(?:[,\]}\s]|$)") for start in (r"\.", "e[+-]")]
 
-_decode = json.JSONDecoder(parse_float=Decimal).raw_decode
-
-
-def parse_exactly(text: str) -> Any:
-    """Parses the JSON value at the start of the text. A claim has a delimiter after it."""
-    return _decode(text)[0]
+parse_exactly = json.JSONDecoder(parse_float=Decimal).decode
 
 
 def restore_digits(value: Any, exact: Any) -> Any:

@@ -46,19 +46,27 @@ class DeclaredType:
     def _traits(self) -> Traits:
         return traits_of(self._schema)
 
-    @property
-    def has_decimals(self) -> bool:
-        return self._decimals.exist
+    def may_lose_digits(self, text: str) -> bool:
+        """Whether pydantic might read a number in this JSON as a float, for a Decimal field."""
+        return self._decimals.exist and may_have_fraction(text)
 
     @functools.cached_property
     def has_models(self) -> bool:
         return any(schema["type"] == "model" for schema in all_schemas(self._schema))
 
+    @functools.cached_property
+    def _has_defaults(self) -> bool:
+        return any(schema["type"] == "default" for schema in all_schemas(self._schema))
+
     def restore(self, value: Any) -> Any:
         """Converts parsed JSON to this type. Raises ValueError if it doesn't match."""
         text = _encode(value)
-        if self._decimals.exist and may_have_fraction(text):
+        if self.may_lose_digits(text):
             text = _encode(self._decimals.quote(value))
+        return self.validate(text)
+
+    def validate(self, text: str) -> Any:
+        """Like `restore`, for JSON text that cannot lose digits."""
         return validate_privately(self._adapter.validate_json, text)
 
     def may_have_unset_fields(self, value: Any, text: str) -> bool:
@@ -67,6 +75,8 @@ class DeclaredType:
             return False
         if not self._traits.has_reliable_equality:  # the JSON may not show every field
             return True
+        if not self._has_defaults:
+            return False
         return self._adapter.dump_json(value, exclude_unset=True, **_DUMP_OPTIONS) != text.encode()
 
     def serialize(self, value: Any, name: str, mode: Mode) -> str:

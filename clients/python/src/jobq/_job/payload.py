@@ -4,6 +4,7 @@ pydantic converts annotated types. It is never imported if all payloads are plai
 """
 
 import functools
+import json
 import typing
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -12,7 +13,7 @@ from .._db.value_check import Mode, WrongType, to_jsonb
 from . import unset_fields
 from .annotations import get_parameters, is_json_type, namespace_of, resolve
 from .custom_parse import Parse, call_parse, check_parsed, check_stable
-from .decimals import may_have_fraction, parse_exactly, restore_digits
+from .decimals import parse_exactly, restore_digits
 from .declared_type import DeclaredType
 
 
@@ -53,7 +54,7 @@ class PayloadCodec:
         Pass the JSON text too, unless floats hold all of its numbers exactly.
         """
         if (declared := self._declared) is not None:
-            if text is not None and declared.has_decimals and may_have_fraction(text):
+            if text is not None and declared.may_lose_digits(text):
                 payload = restore_digits(payload, parse_exactly(text))
             restored = declared.restore(payload)
         elif self._parse is not None:
@@ -62,6 +63,18 @@ class PayloadCodec:
             return payload
         if unset := headers.get(unset_fields.UNSET_KEY):
             unset_fields.apply_header(restored, payload, unset)
+        return restored
+
+    def can_restore_text(self, text: str) -> bool:
+        """Whether pydantic can read this JSON directly, without losing a Decimal's digits."""
+        return self._declared is not None and not self._declared.may_lose_digits(text)
+
+    def restore_text(self, text: str, headers: Mapping[str, Any]) -> Any:
+        """Like `restore`, but faster, because it doesn't parse the JSON in Python."""
+        assert self._declared is not None
+        restored = self._declared.validate(text)
+        if unset := headers.get(unset_fields.UNSET_KEY):
+            unset_fields.apply_header(restored, json.loads(text), unset)
         return restored
 
     def headers_for(self, payload: Any, text: str, headers: Any) -> Any:

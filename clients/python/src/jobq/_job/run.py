@@ -427,6 +427,11 @@ class JobRun(Lifecycle):
     def payload(self, value: Any) -> None:
         self._payload = value
 
+    @property
+    def unparsed_payload(self) -> str | None:
+        """The payload's JSON, if nothing has read it yet, and so nothing can have changed it."""
+        return self._payload.text if type(self._payload) is RawPayload else None
+
     def log(self, level: int, message: str, *args: object, **options: Any) -> None:
         """Logs a message prefixed with the job's ID and name, with job details as extra fields."""
         fields = {
