@@ -7,15 +7,16 @@
 #	bash bench/peers.sh --report             regenerate the page from the saved results
 #
 # The peers are graphile-worker, pg-boss, bullmq, dbos, procrastinate, pgmq, celery, dramatiq,
-# django-tasks-db, river, and bare (SQL without a queue). By default, all of them are measured. They
-# are installed outside the checkout, and take turns with jobq on the same temporary server. To
-# measure jobq alone, name it as the only peer.
+# taskiq, saq, arq, pgqueuer, django-tasks-db, river, and bare (SQL without a queue). By default,
+# all of them are measured. They are installed outside the checkout, and take turns with jobq on the
+# same temporary server. To measure jobq alone, name it as the only peer.
 #
 # Environment:
 #	PARTS="local cloud single requests burst rate latency groups snapshot slow"
 #	             the first two run the workloads below, and the others run no-op jobs
-#	WORKLOADS="wait idle insert progress steps children payload transaction query"
-#	LANGUAGES="node python django go"
+#	WORKLOADS="wait idle insert progress steps children payload transaction query
+#	           web gather web-order noop order"
+#	LANGUAGES="node python asyncio django go"
 #	RUNS=3       runs of the main measurements; the others run once
 #	REPEAT=all   repeat every measurement, not only the main ones
 #	SECS=2       base duration of a measurement; some parts use a multiple

@@ -46,6 +46,15 @@ install_python()
 		'celery[redis]' 'dramatiq[redis]' hiredis
 }
 
+# arq asks for an older redis-py than taskiq-redis does, but works with the newer one.
+install_asyncio()
+{
+	python3 -m venv --clear "$PEERS_DIR/asyncio"
+	"$PEERS_DIR/asyncio/bin/pip" install --no-input 'psycopg[binary,pool]' asyncpg pydantic hiredis \
+		saq 'taskiq-redis>=1.2' pgqueuer
+	"$PEERS_DIR/asyncio/bin/pip" install --no-input --no-deps arq
+}
+
 # River requires a recent Go. peers.sh adds jobq's own library from the checkout.
 install_go()
 {
@@ -80,6 +89,7 @@ install_toxiproxy()
 
 part node 'graphile-worker pg-boss bullmq dbos' install_node
 part python 'procrastinate pgmq dbos celery dramatiq django-tasks-db' install_python
+part asyncio 'taskiq saq arq pgqueuer' install_asyncio
 part go river install_go
 part redis redis install_redis
 part toxiproxy toxiproxy install_toxiproxy

@@ -36,6 +36,7 @@ NOOP = [
 # Like NOOP, but the last column lists workloads.
 BASIC = "wait insert payload"
 ALL = f"{BASIC} progress steps children transaction"
+ASYNC = "web gather web-order noop order"
 REALISTIC = [
     ("node", "jobq", "jobq", "default", f"{ALL} idle"),
     ("node", "bullmq", "BullMQ on Redis", "no history", f"{BASIC} progress steps children idle"),
@@ -47,6 +48,11 @@ REALISTIC = [
     ("python", "dramatiq", "Dramatiq on Redis", "tuned", BASIC),
     ("python", "dbos", "DBOS", "no queue", "steps"),
     ("python", "bare", "Bare SQL", "default", "transaction"),
+    ("asyncio", "jobq", "jobq", "default", ASYNC),
+    ("asyncio", "taskiq", "taskiq on Redis", "no history", ASYNC),
+    ("asyncio", "saq", "SAQ on Redis", "no history", ASYNC),
+    ("asyncio", "arq", "arq on Redis", "no history", ASYNC),
+    ("asyncio", "pgqueuer", "PgQueuer", "tuned", ASYNC),
     ("django", "jobq", "jobq", "pooled", "query"),
     ("django", "jobq", "jobq", "persistent", "query"),
     ("django", "jobq", "jobq (reuse_threads)", "pooled", "query"),
@@ -65,6 +71,7 @@ MODULES = {
     "realistic": {
         "node": "workloads/{}",
         "python": "workloads.with_{}",
+        "asyncio": "with_{}",
         "django": "workloads.with_django",
         "go": "workloads/{}",
     },

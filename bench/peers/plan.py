@@ -59,6 +59,8 @@ def is_repeated(step):
     """Returns true for the main measurements. The rest run once, to save time."""
     if os.environ.get("REPEAT") == "all" or step.name == "local query":
         return True
+    if step.peer.language == "asyncio":
+        return step.part == "local"
     if step.peer.language != "node":
         return False
     if step.part == "local" or step.name in ("cloud progress", "cloud steps"):

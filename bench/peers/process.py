@@ -14,6 +14,7 @@ PEERS_DIR = pathlib.Path(os.environ["PEERS_DIR"])
 COMMANDS = {
     "node": ["node", HERE / "node/main.js"],
     "python": [PEERS_DIR / "python/bin/python", HERE / "python/main.py"],
+    "asyncio": [PEERS_DIR / "asyncio/bin/python", HERE / "asyncio_queues/main.py"],
     "django": [PEERS_DIR / "python/bin/python", HERE / "python/main.py"],
     "go": [PEERS_DIR / "go/peers"],
 }

@@ -1,6 +1,12 @@
 """Display names for the comparison page, and the layout of its summary table."""
 
-LANGUAGES = {"node": "Node.js", "python": "Python", "django": "Django", "go": "Go"}
+LANGUAGES = {
+    "node": "Node.js",
+    "python": "Python",
+    "asyncio": "Async Python",
+    "django": "Django",
+    "go": "Go",
+}
 SETTINGS = {"local": "Local", "cloud": "Cloud"}
 WORKLOADS = {
     "wait": "20 ms wait",
@@ -12,6 +18,11 @@ WORKLOADS = {
     "payload": "25 kB payload",
     "transaction": "Transactional insert",
     "query": "Django task",
+    "web": "Enqueue from 32 requests",
+    "gather": "Enqueue with `gather`",
+    "web-order": "Enqueue orders from 32 requests",
+    "noop": "Run no-op jobs",
+    "order": "Run orders",
 }
 BARE = "Bare SQL"
 

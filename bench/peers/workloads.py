@@ -23,6 +23,7 @@ BATCH = 500
 MAX_GROWTH = 15  # maximum factor by which the backlog grows between rounds
 # Run River for longer, to amortize its delay of up to 250 ms in recording completions.
 LONGER = {"river": 2.5}
+ENQUEUE_ONLY = ("web", "gather", "web-order")  # these time the producer, without a worker
 
 # Queries that count each queue's completed jobs, or its unfinished jobs if it keeps no history.
 COMPLETED = {
@@ -36,6 +37,8 @@ UNFINISHED = {
     "bullmq": ["LLEN bull:q:wait", "LLEN bull:q:active", "ZCARD bull:q:failed"],
     "celery": ["LLEN celery", "HLEN unacked"],
     "dramatiq": ["HLEN dramatiq:default.msgs"],
+    "arq": ["ZCARD arq:queue"],
+    "saq": ["ZCARD saq:default:incomplete"],
 }
 
 
@@ -54,6 +57,11 @@ def unfinished(fleet, db):
     queue = fleet.peer.queue
     if queue in UNFINISHED:
         return sum(REDIS.execute_command(*command.split()) for command in UNFINISHED[queue])
+    if queue == "taskiq":
+        [group] = REDIS.xinfo_groups("taskiq")
+        return group["lag"] + group["pending"]
+    if queue == "pgqueuer":
+        return db.execute("SELECT count(*) FROM pgqueuer").fetchone()[0]
     return fleet.added - db.execute(COMPLETED[queue]).fetchone()[0]
 
 
@@ -81,7 +89,7 @@ def time_drain(fleet, db, jobs):
 
 
 def time_calls(fleet, jobs):
-    """Without a queue, the producer runs the jobs itself, and responds after the last commit."""
+    """Returns the seconds that the producer needs. Without a queue, it runs the jobs itself."""
     start = time.monotonic()
     add(fleet, jobs)
     return time.monotonic() - start
@@ -95,13 +103,14 @@ def measure(setting, workload, peer):
     peer.prepare(slow=setting == "cloud", **environment)
     with psycopg.connect(dbname="compare", autocommit=True) as db, Fleet(peer) as fleet:
         db.execute("CREATE TABLE rows (n int)")
-        if peer.has_worker:
+        drains = peer.has_worker and workload not in ENQUEUE_ONLY
+        if drains:
             fleet.start("produce", **environment)
-        fleet.start("work" if peer.has_worker else "produce", **environment, **addresses(setting))
+        fleet.start("work" if drains else "produce", **environment, **addresses(setting))
         fleet.wait_until_ready()
 
         def run(jobs):
-            return time_drain(fleet, db, jobs) if peer.has_worker else time_calls(fleet, jobs)
+            return time_drain(fleet, db, jobs) if drains else time_calls(fleet, jobs)
 
         run(slots)  # opens the connections
         jobs = 2 * slots

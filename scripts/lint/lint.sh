@@ -168,6 +168,8 @@ check 'Perl format (perltidy)' perl_format --assert-tidy --outfile=/dev/null
 check 'Python format (ruff)' "$venv/bin/ruff" format --check --output-format=concise "${python_files[@]}"
 check 'Python (ruff)' "$venv/bin/ruff" check --output-format=concise "${python_files[@]}"
 check 'Python types in scripts (mypy)' "$venv/bin/mypy" --strict --cache-dir=/dev/null scripts/*.py
+check 'Python types in the async comparison (mypy)' "$venv/bin/mypy" --strict --cache-dir=/dev/null \
+	--ignore-missing-imports --allow-subclassing-any bench/peers/asyncio_queues/*.py
 check 'JavaScript, TypeScript and CSS format (Prettier)' js_format --check
 check 'JavaScript and TypeScript (ESLint)' lint_js
 check 'JSDoc types in the dashboard (tsc)' check_page_types
