@@ -31,7 +31,7 @@ HEADING = re.compile(r"^## ((?:View |Type |Table )?[a-z_]+)$", re.M)
 TERMS = {
     "adopted": "administration.md#adopt",
     "outdated": "README.md#conventions",
-    "child jobs": "../../guides/durable-workflows.md",
+    "child jobs": "../../guides/child-jobs.md",
     "cron expression": "../../guides/cron.md",
     "dead-letter queue": "../../guides/failed-jobs.md",
     "deduplication": "../../guides/deduplication.md",
