@@ -171,8 +171,9 @@ SELECT condition FROM jobq.status WHERE queue = 'held';
 SELECT jobq.pause_group('held', 'busy');
 SELECT kind FROM held;
 SELECT jobq.resume_group('held', 'busy');
+-- The row stays until the retry has succeeded, but there is no longer a backoff to skip.
 SELECT fix('group_retrying');
-SELECT kind FROM held WHERE kind = 'group_retrying';
+SELECT kind, fix FROM jobq.problems('0', 'held') WHERE kind = 'group_retrying';
 DROP VIEW held;
 SELECT jobq.drop_queue('held', force => true);
 

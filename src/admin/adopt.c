@@ -72,7 +72,7 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 		}
 		attempt.number--;
 		attempt.uncounted = true;
-		if (job_is_outgoing(tables->job, lease, i, job, false))
+		if (job_is_outgoing(tables->job, lease, i, job, EXIT_FAILED))
 			(void) transition_finish(tables, queue, job, OUTCOME_CANCELLED, &attempt);
 		else
 			transition_requeue(tables, queue, job, attempt.number, tables->now);

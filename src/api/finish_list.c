@@ -42,6 +42,7 @@
 #include "jobs/transition.h"
 #include "jobs/workflows/step.h"
 #include "shmem/executor_slots.h"
+#include "shmem/unrunnable_names.h"
 #include "store/job_outcome.h"
 #include "store/store_finished.h"
 #include "store/store_lease.h"
@@ -57,6 +58,26 @@ is_unstarted(const FinishRequest *request)
 	return request->action == FINISH_RELEASE && request->suspend_until == 0 &&
 		   request->next_round == NULL &&
 		   (request->delay_usecs == 0 || request->lacks != LACKS_NOTHING);
+}
+
+static LeaseExit
+get_lease_exit(const FinishRequest *request)
+{
+	if (is_unstarted(request))
+		return EXIT_UNSTARTED;
+	return request->action == FINISH_RELEASE ? EXIT_YIELDED : EXIT_FAILED;
+}
+
+/* Record whether the job's worker could run it, for problems(). */
+static inline void
+record_ability(const FinishRequest *request, JobTables *tables, QueueInfo *queue,
+			   TupleTableSlot *job, const JobAttempt *attempt)
+{
+	bool lacks = request->lacks != LACKS_NOTHING;
+
+	if (queue->slot && (lacks || (queue->slot->num_unrunnable_names > 0 && !is_unstarted(request))))
+		unrunnable_names_record(queue->slot, slot_text(job, Anum_job_name), attempt->worker, lacks,
+								tables->now);
 }
 
 /*
@@ -272,9 +293,10 @@ finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, Tup
 	if ((request->action != FINISH_COMPLETE || (lease->njobs == 1 && !item->entry->deleted)) &&
 		!lease_lock_item_job(list, tables->job, item, job))
 		return ITEM_LOST;
+	record_ability(request, tables, queue, job, &attempt);
 	if (request->action == FINISH_COMPLETE)
 		status = complete_job(request, tables, queue, job, item, &attempt);
-	else if (job_is_outgoing(tables->job, lease, item->position, job, is_unstarted(request)))
+	else if (job_is_outgoing(tables->job, lease, item->position, job, get_lease_exit(request)))
 		status = cancel_job(tables, queue, job, item, &attempt);
 	else if (request->action == FINISH_RELEASE)
 	{
@@ -299,10 +321,11 @@ finish_group_job(const FinishRequest *request, GroupReleaseState *release, Tuple
 {
 	JobAttempt attempt = attempt_from_lease(release->lease, item->position);
 
+	record_ability(request, release->tables, release->queue, job, &attempt);
 	if (request->action == FINISH_COMPLETE)
 		return complete_job(request, release->tables, release->queue, job, item, &attempt);
 	if (job_is_outgoing(release->tables->job, release->lease, item->position, job,
-						is_unstarted(request)))
+						get_lease_exit(request)))
 		return cancel_job(release->tables, release->queue, job, item, &attempt);
 	if (request->action == FINISH_RELEASE)
 	{

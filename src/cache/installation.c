@@ -55,7 +55,8 @@ typedef struct TableAndIndexNames
 
 static const TableAndIndexNames table_names[TABLE_HISTORY] = {
 	[TABLE_QUEUE] = {"queue", {"queue_pkey", "queue_name_key"}},
-	[TABLE_JOB] = {"job", {"job_pkey", "job_unique_key", "job_expires", "job_outgoing"}},
+	[TABLE_JOB] = {"job",
+				   {"job_pkey", "job_unique_key", "job_expires", "job_outgoing", "job_unrunnable"}},
 	[TABLE_READY] = {"ready", {"ready_scan", "ready_job"}},
 	[TABLE_DELAYED] = {"delayed", {"delayed_due", "delayed_job"}},
 	[TABLE_LEASE] = {"lease", {"lease_pkey", "lease_until", "lease_holder"}},

@@ -57,7 +57,7 @@ outgoing_job_lock_and_outdate(StoreTable *table, TupleTableSlot *job, bool wait)
  */
 bool
 job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job,
-				bool unstarted)
+				LeaseExit how)
 {
 	/* The group lease's lock isn't enough, since some calls update an active job without it. */
 	if (lease->group_id > 0 &&
@@ -65,7 +65,7 @@ job_is_outgoing(StoreTable *table, const Lease *lease, int position, TupleTableS
 		store_report_corrupt_job(lease->job_ids[position],
 								 "was deleted, but its lease still exists");
 	if (!slot_bool(job, Anum_job_outdated))
-		store_job_mark_left_lease(table, job, lease, unstarted);
+		store_job_mark_left_lease(table, job, lease, how);
 	return slot_bool(job, Anum_job_outdated) || job_cancel_requested(lease, position, job);
 }
 

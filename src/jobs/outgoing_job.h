@@ -6,6 +6,7 @@
 
 #include "cache/queue_cache.h"
 #include "store/store.h"
+#include "store/store_job.h"
 #include "store/store_lease.h"
 
 /*
@@ -23,7 +24,7 @@ job_cancel_requested(const Lease *lease, int position, TupleTableSlot *job)
 
 extern TM_Result outgoing_job_lock_and_outdate(StoreTable *table, TupleTableSlot *job, bool wait);
 extern bool job_is_outgoing(StoreTable *table, const Lease *lease, int position,
-							TupleTableSlot *job, bool unstarted);
+							TupleTableSlot *job, LeaseExit how);
 extern bool outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot,
 										  const QueueInfo *queue, TupleTableSlot *job);
 extern bool outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,

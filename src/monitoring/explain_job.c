@@ -827,7 +827,7 @@ describe_wait_reasons(ExplainJobState *es, const ExplainGroupInfo *group)
 	describe_uncommitted_claims(es);
 	if (!is_ready(es))
 		return;
-	explain_limits(&es->list, queue);
+	explain_limits(&es->list, queue, 0);
 	describe_handler_problems(es);
 	explain_workers(&es->list, es->db, queue, NO_WORKER_THRESHOLD_USECS);
 	if (group == NULL || group->ready || group_busy)

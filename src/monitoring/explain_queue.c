@@ -153,9 +153,12 @@ explain_group_cool_down(ReasonList *list, const char *queue, const char *group_k
 									  reason_quote_json(queue), reason_quote_json(group_key)));
 }
 
-/* Report which queue limit, if any, is preventing more jobs from starting. */
+/*
+ * Report which queue limit, if any, is preventing more jobs from starting. If grace_usecs is not 0,
+ * also report a limit that did so that long ago.
+ */
 void
-explain_limits(ReasonList *list, QueueInfo *queue)
+explain_limits(ReasonList *list, QueueInfo *queue, int64 grace_usecs)
 {
 	/*
 	 * Check the concurrency limit in two ways. Only the counts in shared memory include in-flight
@@ -165,8 +168,13 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 	TimestampTz next_start = limit_next_start_time(queue);
 	TimestampTz now = clock_now();
 
-	if (has_capacity && !rate_was_recently_throttled(queue))
-		return;
+	if (has_capacity &&
+		!rate_was_recently_throttled(queue, Max(grace_usecs, RATE_RECENT_THROTTLE_USECS)))
+	{
+		if (grace_usecs == 0 || !limit_was_full_since(queue, now - grace_usecs))
+			return;
+		has_capacity = false;
+	}
 	if (limit_in_cool_down(queue))
 	{
 		reason_add(list, "cool_down", "Queue \"%s\" is cooling down until %s.", queue->name,
@@ -281,6 +289,21 @@ count_live_workers(DbSlot *db, const QueueInfo *queue, int *ndrained)
 	return nlive;
 }
 
+/* Does a worker that isn't drained hold a lease? This finds workers that send no reports. */
+static bool
+has_undrained_lease(const QueueInfo *queue)
+{
+	static SpiStatement query = {
+		.sql = "SELECT FROM jobq_internal.live_lease l WHERE l.queue_id = $1 AND NOT EXISTS"
+			   " (SELECT FROM jobq_internal.draining_worker d WHERE d.worker = l.worker) LIMIT 1",
+		.expected = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	Datum id = Int32GetDatum(queue->id);
+
+	return spi_run_standalone(&query, &id, NULL) > 0;
+}
+
 /* Return true if a job that any worker could claim has been ready since the cutoff or earlier. */
 static bool
 has_unclaimed_job(DbSlot *db, QueueInfo *queue, TimestampTz cutoff)
@@ -293,9 +316,10 @@ has_unclaimed_job(DbSlot *db, QueueInfo *queue, TimestampTz cutoff)
 }
 
 /*
- * Report that a queue has no worker if it hasn't been polled for threshold_usecs. We skip queues
- * with active jobs, since a worker that is busy with a long job will poll again later. If the
- * database is read-only, report that as the cause instead.
+ * Report that a queue has no worker if all of its workers are drained, or if it hasn't been polled
+ * for threshold_usecs. In the latter case we skip queues with active jobs, since a worker that is
+ * busy with a long job will poll again later. If the database is read-only, report that as the
+ * cause instead.
  *
  * An idle worker polls only when it is woken, so a responding worker is at fault only if it has
  * left a job unclaimed.
@@ -304,28 +328,33 @@ void
 explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_usecs)
 {
 	QueueSlot *slot = queue->slot;
+	TimestampTz now = clock_now();
 	TimestampTz last_claim_at;
-	int64 active;
+	bool is_busy;
 	int nlive;
 	int ndrained;
 
 	if (slot == NULL || queue->paused || RecoveryInProgress())
 		return;
-	SpinLockAcquire(&slot->mutex);
-	last_claim_at = slot->last_claim_at;
-	active = slot->counts_exact ? slot->counts[COUNT_ACTIVE] : 0;
-	SpinLockRelease(&slot->mutex);
-	if (active > 0 || clock_now() - Max(last_claim_at, db->totals_since) <= threshold_usecs)
-		return;
-	if (explain_read_only(list, queue) || queue->commands)
-		return;
 	nlive = count_live_workers(db, queue, &ndrained);
-	if (nlive > 0 && ndrained == nlive)
+	if (nlive > 0 && ndrained == nlive && !has_undrained_lease(queue))
+	{
 		reason_add(list, "no_worker",
 				   "Every worker on queue \"%s\" has been drained. Start another worker, or resume"
 				   " one with undrain_worker().",
 				   queue->name);
-	else if (nlive == 0 || has_unclaimed_job(db, queue, clock_now() - threshold_usecs))
+		return;
+	}
+	SpinLockAcquire(&slot->mutex);
+	last_claim_at = slot->last_claim_at;
+	is_busy = (slot->counts_exact && slot->counts[COUNT_ACTIVE] > 0) ||
+			  now - slot->last_finish_at < Min(threshold_usecs, NEXT_CLAIM_GRACE_USECS);
+	SpinLockRelease(&slot->mutex);
+	if (is_busy || now - Max(last_claim_at, db->totals_since) <= threshold_usecs)
+		return;
+	if (explain_read_only(list, queue) || queue->commands)
+		return;
+	if (nlive == 0 || has_unclaimed_job(db, queue, now - threshold_usecs))
 		reason_add(list, "no_worker", "No worker has polled queue \"%s\" since %s. %s", queue->name,
 				   last_claim_at > 0 ? reason_format_time(last_claim_at) : "the server started",
 				   nlive == 0 ? "Check that a worker is running."

@@ -11,6 +11,9 @@
 /* If a queue hasn't been polled for this long, we assume that it has no worker. */
 #define NO_WORKER_THRESHOLD_USECS (60 * USECS_PER_SEC)
 
+/* A busy worker claims its next job well within this time after finishing one. */
+#define NEXT_CLAIM_GRACE_USECS (2 * USECS_PER_SEC)
+
 extern void explain_server(ReasonList *list);
 extern void explain_pause(ReasonList *list, const QueueInfo *queue);
 extern void explain_group_pause(ReasonList *list, int32 queue_id, const char *queue,
@@ -19,7 +22,7 @@ extern void explain_group_pause_row(ReasonList *list, const char *queue, const c
 									uint64 row, int column);
 extern void explain_group_cool_down(ReasonList *list, const char *queue, const char *group_key,
 									TimestampTz until);
-extern void explain_limits(ReasonList *list, QueueInfo *queue);
+extern void explain_limits(ReasonList *list, QueueInfo *queue, int64 grace_usecs);
 extern void explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue);
 extern void explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_usecs);
 extern void explain_backlog(ReasonList *list, const QueueStats *stats);

@@ -110,7 +110,11 @@ static void
 find_oldest_in_backlog(OldestJobSearch *search, int64 group_id, int64 from_group_seq)
 {
 	StoreScan scan;
+	ListCell *lc;
 
+	foreach (lc, search->stats->failing_groups)
+		if (*(int64 *) lfirst(lc) == group_id)
+			return;
 	store_backlog_scan(&scan, search->backlog, search->snapshot, group_id, from_group_seq);
 	for (int n = 0; n <= JOBQ_MAX_LEASE_JOBS && store_scan_next(&scan); n++)
 	{

@@ -23,36 +23,120 @@
 	"(SELECT d.job_id FROM jobq_internal.delayed d WHERE d.queue_id = q.id" \
 	" AND d.visible_at = 'infinity' ORDER BY d.job_id LIMIT 200)"
 
+/* These must match the LIMITs in problem_check_stuck_jobs(). */
+#define MAX_FAILED_PER_JOB 1000
+#define MAX_FAILED_PER_QUEUE 5000
+
+#define MAX_STUCK_PROBLEMS 10 /* per queue */
+#define MAX_IDS_IN_MESSAGE 5
+
+/* Columns of the query in problem_check_stuck_jobs(), after set_problem_details()'s four. */
+enum
+{
+	COLUMN_DEAD_QUEUE = 5, /* the dependencies' queue, or NULL unless they can be redriven */
+	COLUMN_PENDING_IDS,
+	COLUMN_FAILED_IDS,
+	COLUMN_QUEUE_FAILED /* number of failed dependencies that we read for the queue */
+};
+
 /*
- * If the dead dependency in a problem_check_stuck_jobs() row has already been reported, add the
- * row's pending jobs to that problem's waiting count and return true. Otherwise return false.
+ * If all the dead dependencies in a problem_check_stuck_jobs() row have already been reported, add
+ * the row's pending jobs to those problems' waiting counts and return true. Otherwise return false.
  */
 static bool
-attribute_to_root_cause(ProblemScan *scan, uint64 row)
+attribute_to_root_causes(ProblemScan *scan, uint64 row)
 {
-	int cause = find_problem_for_job(scan->dead_jobs, spi_int64(row, 7), -1);
-	int n;
-	const int64 *ids = problem_query_ids(row, 8, &n);
+	int nfailed;
+	const int64 *failed = problem_query_ids(row, COLUMN_FAILED_IDS, &nfailed);
+	List *causes = NIL;
+	ListCell *lc;
 
-	for (int i = 0; i < n && cause >= 0; i++)
+	for (int i = 0; i < nfailed; i++)
 	{
-		CHECK_FOR_INTERRUPTS();
-		if (find_problem_for_job(scan->blocked_jobs, ids[i], cause) >= 0)
-			continue;
-		scan->blocked_jobs = link_job_to_problem(scan->blocked_jobs, ids[i], cause);
+		int cause = find_problem_for_job(scan->dead_jobs, failed[i]);
 
-		/*
-		 * If there are other pending jobs that might be affected, mark the count as a lower bound.
-		 */
-		scan->list.reasons[cause].more_waiting =
-			++scan->list.reasons[cause].nwaiting < scan->npending;
+		CHECK_FOR_INTERRUPTS();
+		if (cause < 0)
+			return false;
+		causes = list_append_unique_int(causes, cause);
 	}
-	return cause >= 0;
+	foreach (lc, causes)
+	{
+		Reason *cause = &scan->list.reasons[lfirst_int(lc)];
+
+		/* Other pending jobs might be affected too, and then the count is a lower bound. */
+		cause->nwaiting += spi_int64(row, 3);
+		cause->more_waiting = cause->nwaiting < scan->npending;
+	}
+	return true;
+}
+
+static const char *
+join_ids(const int64 *ids, int n)
+{
+	StringInfoData buffer;
+
+	initStringInfo(&buffer);
+	for (int i = 0; i < n; i++)
+		appendStringInfo(&buffer, "%s" INT64_FORMAT, i > 0 ? ", " : "", ids[i]);
+	return buffer.data;
+}
+
+static void
+report_stuck_jobs(ProblemScan *scan, uint64 row)
+{
+	int npending;
+	int nfailed;
+	const int64 *pending = problem_query_ids(row, COLUMN_PENDING_IDS, &npending);
+	const int64 *failed = problem_query_ids(row, COLUMN_FAILED_IDS, &nfailed);
+	const char *dead_queue = spi_text(row, COLUMN_DEAD_QUEUE);
+	bool more_failed = nfailed >= MAX_FAILED_PER_JOB ||
+					   spi_int64(row, COLUMN_QUEUE_FAILED) >= MAX_FAILED_PER_QUEUE;
+	const char *subject =
+		npending == 1 ? psprintf("Job " INT64_FORMAT, pending[0])
+					  : psprintf("%s%d jobs",
+								 scan->npending > MAX_PENDING_SCANNED ? "At least " : "", npending);
+	const char *object =
+		more_failed || nfailed > MAX_IDS_IN_MESSAGE
+			? psprintf("%s%d jobs", more_failed ? "at least " : "", nfailed)
+			: psprintf("job%s %s", nfailed == 1 ? "" : "s", join_ids(failed, nfailed));
+	const char *are_dead = nfailed == 1 && !more_failed ? "is dead" : "are dead";
+
+	reason_add(&scan->list, "stuck_jobs", "%s in queue \"%s\" %s waiting for %s, which %s.%s",
+			   subject, spi_text(row, 1), npending == 1 ? "is" : "are", object,
+			   dead_queue ? are_dead : "will not complete",
+			   dead_queue && more_failed ? " You may have to retry them in several rounds." : "");
+	if (dead_queue)
+		reason_set_fix(&scan->list, "redrive",
+					   reason_format_args("{\"queue\": %s, \"job_ids\": [%s]}",
+										  reason_quote_json(dead_queue),
+										  join_ids(failed, nfailed)));
+	else
+		reason_set_fix(&scan->list, "run_now",
+					   reason_format_args("{\"job_ids\": [%s]}", join_ids(pending, npending)));
+	set_problem_details(scan, row);
+	last_problem(scan)->job_id = pending[0];
+	last_problem(scan)->more_jobs = npending < scan->npending;
+}
+
+/* Account for the jobs in a row that is beyond the queue's limit, in one row without a key. */
+static void
+summarize_stuck_jobs(ProblemScan *scan, uint64 row, bool is_first)
+{
+	if (is_first)
+		reason_add(&scan->list, "stuck_jobs",
+				   "More jobs in queue \"%s\" are waiting for jobs that will not complete. They"
+				   " will be listed as the others are resolved.",
+				   spi_text(row, 1));
+	last_problem(scan)->queue = spi_text(row, 1);
+	last_problem(scan)->njobs += spi_int64(row, 3);
+	last_problem(scan)->more_jobs = true;
 }
 
 /*
- * Report pending jobs whose dependencies finished without completing. We examine the first 200
- * pending jobs per queue, and up to 50 dependencies per job.
+ * Report pending jobs whose dependencies finished without completing. Jobs that are waiting for the
+ * same dependencies share a row, so that a batch or a fan-out gets just one. We examine the first
+ * 200 pending jobs per queue.
  *
  * A dependency that is back in jobq_internal.job has been redriven and may still complete, so we
  * skip it.
@@ -61,65 +145,41 @@ void
 problem_check_stuck_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
-		.sql = "SELECT q.name, s.on_job::text, s.jobs, NULL::timestamptz,"
-			   " (SELECT o.name FROM jobq_internal.queue o WHERE o.id = ANY ($1) AND o.id ="
-			   " (SELECT d.queue_id FROM jobq_internal.dead_letter d WHERE d.id = s.on_job"
-			   " AND NOT d.outdated)),"
-			   " to_json(s.job_ids)::text, s.on_job, s.job_ids"
-			   " FROM jobq_internal.queue q"
-			   " CROSS JOIN LATERAL (SELECT x.on_job, count(*) AS jobs,"
-			   " array_agg(t.job_id) AS job_ids"
-			   " FROM " PENDING_JOBS_SQL " t"
-			   " CROSS JOIN LATERAL (SELECT d.on_job, d.ended FROM jobq_internal.dependency d"
-			   " WHERE d.job_id = t.job_id LIMIT 50) x"
-			   " WHERE x.ended IN ('D', 'X', 'E', 'R')"
-			   " AND NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = x.on_job)"
+		.sql = "SELECT q.name, s.failed[1]::text, cardinality(s.pending)::bigint,"
+			   " NULL::timestamptz, (SELECT name FROM jobq_internal.queue WHERE id = s.dead_queue),"
+			   " s.pending, s.failed, s.total FROM jobq_internal.queue q"
+			   " CROSS JOIN LATERAL (SELECT dead_queue, failed, max(total) AS total,"
+			   " array_agg(job_id ORDER BY job_id) AS pending"
+			   " FROM (SELECT job_id, dead_queue, array_agg(on_job ORDER BY on_job) AS failed,"
+			   " (sum(count(*)) OVER ())::bigint AS total"
+			   " FROM (SELECT t.job_id, x.on_job, (SELECT d.queue_id"
+			   " FROM jobq_internal.dead_letter d WHERE d.id = x.on_job AND NOT d.outdated"
+			   " AND d.queue_id = ANY ($1)) AS dead_queue FROM " PENDING_JOBS_SQL " t"
+			   " CROSS JOIN LATERAL (SELECT on_job FROM (SELECT d.on_job, d.ended"
+			   " FROM jobq_internal.dependency d WHERE d.job_id = t.job_id AND d.ended IS NOT NULL"
+			   " ORDER BY d.on_job LIMIT 20000) x WHERE x.ended IN ('D', 'X', 'E', 'R')"
+			   " AND NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = x.on_job OFFSET 0)"
 			   " AND NOT EXISTS (SELECT FROM jobq_internal.outcome o"
-			   " WHERE o.job_id = x.on_job AND o.state = 'c')"
-			   " GROUP BY x.on_job ORDER BY x.on_job LIMIT 10) s"
-			   " WHERE q.id = ANY ($1) AND q.created <= $2",
+			   " WHERE o.job_id = x.on_job AND o.state = 'c' OFFSET 0) LIMIT 1000) x LIMIT 5000) d"
+			   " GROUP BY 1, 2) j GROUP BY 1, 2) s"
+			   " WHERE q.id = ANY ($1) AND q.created <= $2 ORDER BY q.id, s.failed, s.pending",
 		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
 	uint64 n = run_problem_query(scan, &query, scan->now);
-	const char *reported = ""; /* the pending jobs and dead job queue of the last problem */
-	const char *dependencies = NULL;
+	int nproblems = 0; /* for the current queue */
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		const char *dead_job_queue = spi_text(i, 5);
-		const char *subject =
-			psprintf("%s %s", spi_text(i, 6), dead_job_queue ? dead_job_queue : "");
-		bool several = strcmp(subject, reported) == 0;
-		const char *are_dead = several ? "are dead" : "is dead";
-		int64 jobs = spi_int64(i, 3);
-		bool capped = scan->npending > MAX_PENDING_SCANNED;
-
-		/* Rows are grouped by queue, and queues share no jobs, so reset the list for each queue. */
 		if (i > 0 && strcmp(spi_text(i, 1), spi_text(i - 1, 1)) != 0)
-			scan->blocked_jobs = NIL;
-		if (attribute_to_root_cause(scan, i))
+			nproblems = 0;
+		if (attribute_to_root_causes(scan, i))
 			continue;
-
-		/* If the last problem is about the same jobs, replace it, so that a batch gets one row. */
-		if (several)
-			scan->list.count--;
-		reported = subject;
-		dependencies = several ? psprintf("%s, %s", dependencies, spi_text(i, 2)) : spi_text(i, 2);
-		reason_add(&scan->list, "stuck_jobs",
-				   "%s" INT64_FORMAT " job%s in queue \"%s\" %s waiting for job%s %s, which %s.",
-				   capped ? "At least " : "", jobs, jobs == 1 ? "" : "s", spi_text(i, 1),
-				   jobs == 1 ? "is" : "are", several ? "s" : "", dependencies,
-				   dead_job_queue ? are_dead : "will not complete");
-		if (dead_job_queue)
-			reason_set_fix(&scan->list, "redrive",
-						   reason_format_args("{\"queue\": %s, \"job_ids\": [%s]}",
-											  reason_quote_json(dead_job_queue), dependencies));
+		if (nproblems < MAX_STUCK_PROBLEMS)
+			report_stuck_jobs(scan, i);
 		else
-			reason_set_fix(&scan->list, "run_now",
-						   reason_format_args("{\"job_ids\": %s}", spi_text(i, 6)));
-		set_problem_details(scan, i);
-		last_problem(scan)->more_jobs = jobs < scan->npending;
+			summarize_stuck_jobs(scan, i, nproblems == MAX_STUCK_PROBLEMS);
+		nproblems++;
 	}
 }
 

@@ -12,7 +12,6 @@
 #include "utils/datum.h"
 #include "utils/timestamp.h"
 
-#include "base/clock.h"
 #include "base/counters.h"
 #include "base/limits.h"
 #include "cache/installation.h"
@@ -30,9 +29,6 @@
 
 /* This must match the LIMIT in the query. A count that reaches it is a lower bound. */
 #define MAX_LOST_JOBS 10000
-
-/* How long we keep reporting retrying_jobs after a job fails on attempt 3 or later. */
-#define RECENT_RETRY_WINDOW_USECS (15 * USECS_PER_MINUTE)
 
 /*
  * Report lost_leases when this many leases expire in an hour. A few are to be expected from worker
@@ -78,60 +74,79 @@ problem_check_lost_leases(ProblemScan *scan, QueueInfo *queue)
 		(scan->now / USECS_PER_MINUTE - (FLOW_MINUTES - 1 - first)) * USECS_PER_MINUTE;
 }
 
+/* Describe how many attempts have failed recently, as a clause, or return "" if none have. */
+static const char *
+describe_recent_failures(const ProblemScan *scan, const QueueInfo *queue)
+{
+	FlowPeriod steps[FLOW_MINUTES];
+	int64 failed = 0;
+
+	if (queue->slot == NULL)
+		return "";
+	queue_flow_read(queue->slot, scan->now, false, steps);
+	for (int i = 0; i < FLOW_MINUTES; i++)
+		failed += steps[i].values[FLOW_FAILED];
+	return failed == 0 ? ""
+					   : psprintf(": " INT64_FORMAT " attempt%s failed %s", failed,
+								  failed == 1 ? "" : "s", describe_counter_period(scan, queue));
+}
+
 /*
- * Look for an unfinished job that has failed repeatedly, preferring the one that did so last. If
- * there is one, return true and leave its ID and last error in the SPI result. We examine only the
- * oldest jobs' failures, since those jobs have had the most attempts. Requires spi_begin().
+ * Report queues with a job whose latest run failed on its third attempt or later, since jobs can
+ * take hours to exhaust their retries. We try the job that did so last, and then the oldest jobs'
+ * failures, because those jobs have had the most attempts. Must not be called inside an SPI scope.
  */
-static bool
-find_failing_job(const QueueStats *stats)
+void
+problem_check_retrying_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
-		.sql = "SELECT j.job_id, (SELECT left(f.error, 1000) FROM jobq_internal.failure f"
-			   " WHERE f.job_id = j.job_id ORDER BY f.attempt DESC LIMIT 1)"
-			   " FROM (SELECT id AS job_id FROM jobq_internal.job WHERE id = $2"
-			   " UNION ALL SELECT job_id FROM (SELECT job_id, attempt FROM jobq_internal.failure"
-			   " WHERE queue_id = $1 ORDER BY job_id LIMIT 2000) f WHERE attempt >= 3 LIMIT 1) j",
+		.sql = "SELECT q.n, f.job_id, l.error, l.at"
+			   " FROM ROWS FROM (unnest($1), unnest($2)) WITH ORDINALITY q (id, latest, n)"
+			   " CROSS JOIN LATERAL (SELECT f.job_id FROM ("
+			   "SELECT job_id, attempt FROM jobq_internal.failure"
+			   " WHERE q.latest > 0 AND job_id = q.latest AND queue_id = q.id"
+			   " UNION ALL (SELECT job_id, attempt FROM jobq_internal.failure"
+			   " WHERE queue_id = q.id ORDER BY job_id LIMIT 2000)) f"
+			   " WHERE f.attempt >= 3 AND EXISTS (SELECT FROM jobq_internal.job j"
+			   " WHERE j.id = f.job_id AND j.yielded IS NOT TRUE"
+			   " AND f.attempt - coalesce(j.free_attempts, 0) >= 3 OFFSET 0) LIMIT 1) f"
+			   " CROSS JOIN LATERAL (SELECT left(error, 1000) AS error, at"
+			   " FROM jobq_internal.failure WHERE job_id = f.job_id"
+			   " ORDER BY attempt DESC LIMIT 1) l",
 		.expected = SPI_OK_SELECT,
 		.force_index_scan = true,
 		.nargs = 2,
-		.argtypes = {INT4OID, INT8OID}};
-	Datum values[] = {Int32GetDatum(stats->queue->id),
-					  Int64GetDatum(stats->repeated_failure_job_id)};
+		.argtypes = {INT4ARRAYOID, INT8ARRAYOID}};
+	bool *can_read = palloc(scan->nqueues * sizeof(bool));
+	Datum *ids = palloc(scan->nqueues * sizeof(Datum));
+	Datum values[2] = {scan->queue_ids};
+	uint64 n;
 
-	return spi_run(&query, values, NULL) > 0;
-}
-
-/* Report repeated failures early, since jobs can take hours to exhaust their retries. */
-void
-problem_check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
-{
-	TimestampTz last = stats->last_repeated_failure;
-	FlowPeriod steps[FLOW_MINUTES];
-	int64 failed = 0;
-	bool can_read = privileges_held(stats->queue, PRIVILEGES_TO_READ);
-
-	if (stats->queue->slot == NULL || last <= scan->now - RECENT_RETRY_WINDOW_USECS ||
-		last > clock_now())
-		return;
-	queue_flow_read(stats->queue->slot, scan->now, false, steps);
-	for (int i = 0; i < FLOW_MINUTES; i++)
-		failed += steps[i].values[FLOW_FAILED];
-	spi_begin(&scan->scope);
-	if (find_failing_job(stats))
+	for (int i = 0; i < scan->nqueues; i++)
 	{
-		MemoryContextSwitchTo(scan->scope.caller_context);
-		reason_add(
-			&scan->list, "retrying_jobs",
-			"Jobs in queue \"%s\" are failing repeatedly: " INT64_FORMAT " attempt%s failed"
-			" %s. At least one job failed on its third attempt or later, most recently at %s.",
-			stats->queue->name, failed, failed == 1 ? "" : "s",
-			describe_counter_period(scan, stats->queue), reason_format_time(last));
-		last_problem(scan)->queue = stats->queue->name;
-		if (can_read)
+		ids[i] = Int64GetDatum(scan->stats[i].repeated_failure_job_id);
+		can_read[i] = privileges_held(scan->stats[i].queue, PRIVILEGES_TO_READ);
+	}
+	values[1] = PointerGetDatum(construct_array(ids, scan->nqueues, INT8OID, sizeof(int64),
+												FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
+	spi_begin(&scan->scope);
+	n = spi_run(&query, values, NULL);
+	MemoryContextSwitchTo(scan->scope.caller_context);
+	for (uint64 i = 0; i < n; i++)
+	{
+		int64 position = spi_int64(i, 1) - 1;
+		QueueInfo *queue = scan->stats[position].queue;
+
+		reason_add(&scan->list, "retrying_jobs",
+				   "Jobs in queue \"%s\" are failing repeatedly%s. At least one job failed on its"
+				   " third attempt or later, most recently at %s.",
+				   queue->name, describe_recent_failures(scan, queue),
+				   reason_format_time(spi_int64(i, 4)));
+		last_problem(scan)->queue = queue->name;
+		if (can_read[position])
 		{
-			last_problem(scan)->job_id = spi_int64(0, 1);
-			problem_attach_error(last_problem(scan), 0, 2);
+			last_problem(scan)->job_id = spi_int64(i, 2);
+			problem_attach_error(last_problem(scan), i, 3);
 		}
 	}
 	spi_end(&scan->scope);

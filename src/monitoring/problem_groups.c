@@ -155,57 +155,109 @@ problem_check_group_cool_downs(ProblemScan *scan)
 }
 
 /*
+ * Subquery that returns the jobs in FIFO groups that may have failed, in the queues $1. A waiting
+ * job is found among the 2,000 failures of its queue's oldest jobs. For an active job, "leased"
+ * holds the jobs that follow it in its lease.
+ */
+#define GROUP_HEADS_SQL                                                                        \
+	"(WITH q AS MATERIALIZED (SELECT q.id, i.n FROM unnest($1) WITH ORDINALITY i (id, n)"      \
+	" JOIN jobq_internal.queue q USING (id)"                                                   \
+	" WHERE q.group_concurrency IS NULL AND q.on_retry = 'hold')"                              \
+	" SELECT q.*, f.job_id, b.group_id, b.not_before, NULL AS started, NULL AS token,"         \
+	" NULL AS leased FROM q CROSS JOIN LATERAL (SELECT DISTINCT job_id FROM (SELECT job_id"    \
+	" FROM jobq_internal.failure WHERE queue_id = q.id ORDER BY job_id LIMIT 2000) f) f"       \
+	" CROSS JOIN LATERAL (SELECT group_id, not_before FROM jobq_internal.group_backlog"        \
+	" WHERE job_id = f.job_id OFFSET 0) b"                                                     \
+	" UNION ALL SELECT q.*, l.job_ids[1], l.group_id, NULL, l.started, l.token, l.job_ids[2:]" \
+	" FROM jobq_internal.lease l JOIN q ON q.id = l.queue_id"                                  \
+	" WHERE l.group_id > 0 AND l.attempts[1] > 1)"
+
+/* Columns of the query in problem_check_retrying_groups(), after set_problem_details()'s four. */
+enum
+{
+	COLUMN_JOB_ID = 5,
+	COLUMN_ERROR,
+	COLUMN_RETRY_AT, /* NULL unless the job is delayed */
+	COLUMN_STARTED,  /* NULL unless the job is active */
+	COLUMN_QUEUE_NUMBER,
+	COLUMN_GROUP_ID
+};
+
+static void
+report_retrying_group(ProblemScan *scan, uint64 row)
+{
+	QueueStats *stats = &scan->stats[spi_int64(row, COLUMN_QUEUE_NUMBER) - 1];
+	int64 job_id = spi_int64(row, COLUMN_JOB_ID);
+	TimestampTz retry_at = spi_int64(row, COLUMN_RETRY_AT);
+	int64 *group_id = palloc(sizeof(int64));
+	Reason *problem;
+
+	if (retry_at != 0)
+	{
+		reason_add(&scan->list, "group_retrying",
+				   "Group \"%s\" is waiting for job " INT64_FORMAT ", which has failed and will be"
+				   " retried at %s. Fix the cause and retry it now, or cancel it.",
+				   spi_text(row, 2), job_id, reason_format_time(retry_at));
+		reason_set_fix(&scan->list, "run_now",
+					   reason_format_args("{\"job_ids\": [" INT64_FORMAT "]}", job_id));
+	}
+	else
+		reason_add(&scan->list, "group_retrying",
+				   "Group \"%s\" is waiting for job " INT64_FORMAT ", which has failed and is %s."
+				   " Fix the cause, or cancel the job.",
+				   spi_text(row, 2), job_id,
+				   spi_int64(row, COLUMN_STARTED) != 0 ? "being retried now"
+													   : "waiting for a worker to retry it");
+	set_problem_details(scan, row);
+	problem = last_problem(scan);
+	problem->job_id = job_id;
+	problem->more_jobs = problem->njobs >= MAX_GROUP_JOBS;
+	problem->is_escalated = scan->now - problem->since >= GROUP_RETRYING_GRACE_USECS;
+	problem_attach_error(problem, row, COLUMN_ERROR);
+
+	/* The group's jobs are accounted for, so they must not also be reported as a backlog. */
+	*group_id = spi_int64(row, COLUMN_GROUP_ID);
+	stats->failing_groups = lappend(stats->failing_groups, group_id);
+}
+
+/*
  * Report FIFO groups in which jobs have been waiting for at least min_wait while the first job is
- * retried. We examine each queue's 2,000 failures of the oldest unfinished jobs.
+ * retried, whether that job is delayed, ready or active.
  *
  * The wait counts from that job's first failure since it last saved a step, so that one retry in a
- * long backlog is not reported. If retry_at doesn't match, the job was snoozed or rescheduled.
+ * long backlog is not reported. A job no longer counts as failing once it has saved a step or
+ * yielded, or has been running for much longer than any attempt that failed.
  */
 void
 problem_check_retrying_groups(ProblemScan *scan)
 {
 	static SpiStatement query = {
-		.sql = "SELECT q.name, j.group_key, n.jobs, w.since, j.id, left(l.error, 1000), l.retry_at"
-			   " FROM jobq_internal.queue q"
-			   " CROSS JOIN LATERAL (SELECT DISTINCT job_id FROM (SELECT job_id"
-			   " FROM jobq_internal.failure WHERE queue_id = q.id ORDER BY job_id LIMIT 2000) f) f"
-			   " CROSS JOIN LATERAL (SELECT group_id, not_before FROM jobq_internal.group_backlog"
-			   " WHERE job_id = f.job_id AND not_before IS NOT NULL OFFSET 0) b"
-			   " CROSS JOIN LATERAL (SELECT id, group_key, free_attempts FROM jobq_internal.job"
-			   " WHERE id = f.job_id OFFSET 0) j"
-			   " CROSS JOIN LATERAL (SELECT error, retry_at, least(at, min(at) FILTER"
-			   " (WHERE attempt > coalesce(j.free_attempts, 0)) OVER ()) AS first_at"
-			   " FROM jobq_internal.failure WHERE job_id = j.id ORDER BY attempt DESC LIMIT 1) l"
+		.sql = "SELECT (SELECT name FROM jobq_internal.queue WHERE id = h.id), j.group_key,"
+			   " n.jobs, w.since, j.id, left(l.error, 1000), h.not_before, h.started, h.n,"
+			   " h.group_id FROM " GROUP_HEADS_SQL " h"
+			   " CROSS JOIN LATERAL (SELECT id, group_key, coalesce(free_attempts, 0) AS free"
+			   " FROM jobq_internal.job WHERE id = h.job_id AND yielded IS NOT TRUE"
+			   " AND (left_token >= h.token) IS NOT TRUE OFFSET 0) j"
+			   " CROSS JOIN LATERAL (SELECT error, attempt > j.free OR is_free AS is_current,"
+			   " least(at, min(at) FILTER (WHERE attempt > j.free) OVER ()) AS first_at,"
+			   " max(at - started) OVER () AS longest FROM jobq_internal.failure"
+			   " WHERE job_id = j.id AND attempt > 0 ORDER BY attempt DESC LIMIT 1) l"
 			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs, (array_agg(job_id))[1] AS next_id"
-			   " FROM (SELECT job_id FROM jobq_internal.group_backlog WHERE group_id = b.group_id"
-			   " AND job_id <> j.id ORDER BY group_seq LIMIT 1000) n) n"
+			   " FROM (SELECT unnest(h.leased) AS job_id UNION ALL (SELECT job_id"
+			   " FROM jobq_internal.group_backlog WHERE group_id = h.group_id"
+			   " AND job_id <> j.id ORDER BY group_seq) LIMIT 1000) n) n"
 			   " CROSS JOIN LATERAL (SELECT greatest(created, l.first_at) AS since"
 			   " FROM jobq_internal.job WHERE id = n.next_id OFFSET 0) w"
-			   " WHERE q.id = ANY ($1) AND l.retry_at = b.not_before AND w.since <= $2"
-			   " AND NOT EXISTS (SELECT FROM jobq_internal.pause p WHERE p.queue_id = q.id"
+			   " WHERE l.is_current AND w.since <= $2"
+			   " AND (jobq.clock() - h.started > 2 * l.longest + '1 min') IS NOT TRUE"
+			   " AND NOT EXISTS (SELECT FROM jobq_internal.pause p WHERE p.queue_id = h.id"
 			   " AND p.group_key IN ('', j.group_key))" FAIR_ORDER_BY_SQL(
-				   "q.id", "w.since") " LIMIT " PROBLEM_LIMIT_SQL,
+				   "h.id", "w.since") " LIMIT " PROBLEM_LIMIT_SQL,
 		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
 	uint64 n = run_problem_query(scan, &query, scan->now - scan->min_wait);
 
 	for (uint64 i = 0; i < n; i++)
-	{
-		int64 job_id = spi_int64(i, 5);
-		Reason *problem;
-
-		reason_add(&scan->list, "group_retrying",
-				   "Group \"%s\" is waiting for job " INT64_FORMAT ", which has failed and will be"
-				   " retried at %s. Fix the cause and retry it now, or cancel it.",
-				   spi_text(i, 2), job_id, reason_format_time(spi_int64(i, 7)));
-		reason_set_fix(&scan->list, "run_now",
-					   reason_format_args("{\"job_ids\": [" INT64_FORMAT "]}", job_id));
-		set_problem_details(scan, i);
-		problem = last_problem(scan);
-		problem->job_id = job_id;
-		problem->more_jobs = problem->njobs >= MAX_GROUP_JOBS;
-		problem->is_escalated = scan->now - problem->since >= GROUP_RETRYING_GRACE_USECS;
-		problem_attach_error(problem, i, 6);
-	}
+		report_retrying_group(scan, i);
 }

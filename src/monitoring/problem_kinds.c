@@ -68,6 +68,7 @@ const ProblemKind problem_kinds[] = {
 	{"max_queues", SEVERITY_WARNING, false, NULL},
 	{"no_handler", SEVERITY_NOTICE, true, NO_HANDLER_SUMMARY},
 	{"no_transaction", SEVERITY_NOTICE, true, NO_TRANSACTION_SUMMARY},
+	{"partial_handler", SEVERITY_NOTICE, true, "Only some workers have a handler for some jobs."},
 	{"pending_update", SEVERITY_NOTICE, false, NULL},
 	{"standby", SEVERITY_NOTICE, false, NULL},
 	{"queue_paused", SEVERITY_NOTICE, true, NULL},

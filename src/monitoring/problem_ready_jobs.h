@@ -6,6 +6,5 @@
 
 extern void problem_check_ready_jobs(ProblemScan *scan, const QueueStats *stats);
 extern void problem_report_stalls(ProblemScan *scan);
-extern void problem_check_unrunnable_jobs(ProblemScan *scan);
 
 #endif

@@ -38,12 +38,9 @@ link_job_to_problem(List *jobs, int64 job_id, int problem)
 	return lappend(jobs, job);
 }
 
-/*
- * Return the index of the problem that a job is linked to, or -1 if there is none. If problem >= 0,
- * consider only links to that problem.
- */
+/* Return the index of the problem that a job is linked to, or -1 if there is none. */
 int
-find_problem_for_job(const List *jobs, int64 job_id, int problem)
+find_problem_for_job(const List *jobs, int64 job_id)
 {
 	ListCell *lc;
 
@@ -51,7 +48,7 @@ find_problem_for_job(const List *jobs, int64 job_id, int problem)
 	{
 		const ProblemJobLink *job = lfirst(lc);
 
-		if (job->job_id == job_id && (problem < 0 || job->problem_index == problem))
+		if (job->job_id == job_id)
 			return job->problem_index;
 	}
 	return -1;

@@ -26,13 +26,12 @@ typedef struct ProblemScan
 	StallReport stalls;
 	SpiScope scope;
 	ReasonList list;
-	List *dead_jobs;    /* ProblemJobLinks for dead jobs that we have reported */
-	List *blocked_jobs; /* ProblemJobLinks for pending jobs blocked by those dead jobs */
+	List *dead_jobs; /* ProblemJobLinks for dead jobs that we have reported */
 } ProblemScan;
 
 extern Reason *last_problem(ProblemScan *scan);
 extern List *link_job_to_problem(List *jobs, int64 job_id, int problem);
-extern int find_problem_for_job(const List *jobs, int64 job_id, int problem);
+extern int find_problem_for_job(const List *jobs, int64 job_id);
 extern const int64 *problem_query_ids(uint64 row, int column, int *n);
 extern void problem_attach_dead_job(ProblemScan *scan, int64 job_id, const char *error);
 extern uint64 run_problem_query(ProblemScan *scan, SpiStatement *statement, TimestampTz time);

@@ -8,8 +8,8 @@
  * that each read a bounded number of rows, so the cost is independent of the number of jobs.
  *
  * A problem that is only a symptom of another gets no row, and its jobs are attributed to the root
- * cause. Failures that need human attention never age out. Only retrying_jobs and lost_leases use a
- * time window, because the affected jobs eventually either succeed or become dead jobs.
+ * cause. A problem stays for as long as its cause does. Only lost_leases uses a time window,
+ * because it reports a rate.
  *
  * find_problems() runs the checks, most of which are in the problem_*.c and explain_*.c files.
  * Every kind that they report needs a row in problem_kinds.c.
@@ -51,6 +51,7 @@
 #include "monitoring/problem_kinds.h"
 #include "monitoring/problem_ready_jobs.h"
 #include "monitoring/problem_scan.h"
+#include "monitoring/problem_unrunnable.h"
 #include "monitoring/problems.h"
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
@@ -197,7 +198,6 @@ find_problems(ProblemScan *scan, bool all_queues)
 	filter_visible_queues(scan);
 	if (scan->nqueues == 0)
 		return;
-	oldest_job_find(scan->stats, scan->nqueues, scan->now - scan->min_wait);
 	oldest_lease_find(scan->stats, scan->nqueues);
 	scan->workers = worker_reports_read(scan->db, &scan->nworkers);
 	explain_server(&scan->list);
@@ -227,12 +227,13 @@ find_problems(ProblemScan *scan, bool all_queues)
 	problem_check_lost_jobs(scan);
 	explain_command_warnings(&scan->list, scan->queue_ids, scan->scope.caller_context);
 	spi_end(&scan->scope);
+	problem_check_retrying_jobs(scan);
 	explain_handler_problems(&scan->list, scan->queue_ids);
+	oldest_job_find(scan->stats, scan->nqueues, scan->now - scan->min_wait);
 	stalls_detect(&scan->stalls, scan->stats, scan->nqueues, scan->now);
 	for (int i = 0; i < scan->nqueues; i++)
 	{
 		problem_check_ready_jobs(scan, &scan->stats[i]);
-		problem_check_retrying_jobs(scan, &scan->stats[i]);
 		problem_check_lost_leases(scan, scan->stats[i].queue);
 	}
 	problem_report_stalls(scan);

@@ -83,7 +83,7 @@ jobq_explain_queue(PG_FUNCTION_ARGS)
 
 	explain_pause(&list, queue);
 	explain_server(&list);
-	explain_limits(&list, queue);
+	explain_limits(&list, queue, 0);
 	explain_executors(&list, db, queue);
 	explain_workers(&list, db, queue, NO_WORKER_THRESHOLD_USECS);
 	explain_oldest_job(&list, db, queue);

@@ -53,7 +53,6 @@ queue_stats_from_shmem(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 		memcpy(stats->histograms, slot->histograms, sizeof(stats->histograms));
 		stats->next_due = slot->next_due_at;
 		stats->dead_alert_raised = slot->alert_active;
-		stats->last_repeated_failure = slot->repeated_failure_at;
 		stats->repeated_failure_job_id = slot->repeated_failure_job_id;
 	}
 	SpinLockRelease(&slot->mutex);

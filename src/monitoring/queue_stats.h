@@ -17,13 +17,11 @@ typedef struct QueueStats
 	int64 counts[NUM_COUNTERS];
 	TimestampTz next_due; /* when the next delayed job is due, or DT_NOEND if none */
 	bool dead_alert_raised;
-
-	/* The last time that a job failed on attempt 3 or later, or 0 if none has. */
-	TimestampTz last_repeated_failure;
-	int64 repeated_failure_job_id; /* the job that failed at that time */
+	int64 repeated_failure_job_id; /* the last job that failed on attempt 3 or later, or 0 */
 	LatencyHistogram histograms[NUM_LATENCY_KINDS];
 	int64 nclaims;
 	int64 claim_buffers;
+	List *failing_groups; /* int64 pointers: IDs of groups for oldest_job_find() to ignore */
 	/* These fields are set by oldest_job_find(). */
 	TimestampTz oldest_ready_at; /* when the oldest job became ready, or DT_NOEND if none */
 	char *oldest_group_key;      /* the group that is holding that job back, or NULL */

@@ -26,22 +26,6 @@ start_after. start_after is NULL, or the list name plus a page_cursor() value. S
 the part containing the cursor, and NULL for the rest. Errors: 22023 if start_after is invalid or
 belongs to another list.';
 
--- The flags are stale unless run_at matches the time on the job's ticket. See
--- describe_release_reason() in explain_job.c.
-CREATE VIEW jobq_internal.unrunnable_job AS
-SELECT j.id, j.name, j.created, j.returned, j.no_handler, j.group_key
-FROM jobq_internal.job j
-WHERE (j.no_handler OR j.no_transaction) AND j.run_at = ANY (ARRAY(
-	SELECT d.visible_at FROM jobq_internal.delayed d WHERE d.job_id = j.id
-	UNION ALL
-	SELECT r.since FROM jobq_internal.ready r WHERE r.job_id = j.id AND r.lane <> 1
-	UNION ALL
-	SELECT greatest(b.since, b.not_before) FROM jobq_internal.group_backlog b
-	WHERE b.job_id = j.id));
-COMMENT ON VIEW jobq_internal.unrunnable_job IS
-'Internal: waiting jobs that a worker released because it had no handler or no transaction for them.
-problems() counts these jobs, and _list_jobs() lists them. Look them up by ID.';
-
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
 	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
 	has_fields jsonb, of_problem text, except_errors text[], unnamed boolean, name_or_key text,
@@ -57,13 +41,17 @@ WITH walk AS (
 			AND (name_or_key IS NULL OR name_or_key IN (w.name, w.unique_key))
 			AND (in_group IS NULL OR w.group_key = in_group)
 			AND CASE WHEN of_problem IS NULL THEN true
-				WHEN of_problem IN ('no_handler', 'no_transaction') THEN EXISTS (
-					SELECT FROM jobq_internal.unrunnable_job u
-					WHERE u.id = w.id AND (u.no_handler IS TRUE) = (of_problem = 'no_handler')
-					OFFSET 0)
+				WHEN of_problem = 'no_handler' THEN coalesce(w.name, '') IN (
+					SELECT coalesce(u.name, '')
+					FROM (SELECT j.name, j.no_handler FROM jobq_internal.job j
+						WHERE j.queue_id = of_queue AND (j.no_handler OR j.no_transaction)
+						ORDER BY j.queue_id, j.id LIMIT 5000) u
+					WHERE u.no_handler)
+				WHEN of_problem = 'no_transaction' THEN (
+					SELECT j.no_transaction FROM jobq_internal.job j WHERE j.id = w.id)
 				WHEN of_problem = 'retrying_jobs' THEN EXISTS (
 					SELECT FROM jobq_internal.job j
-					WHERE j.id = w.id AND coalesce(j.free_attempts, 0) < (
+					WHERE j.id = w.id AND j.yielded IS NOT TRUE AND coalesce(j.free_attempts, 0) < (
 						SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id)
 					OFFSET 0)
 				WHEN of_problem = 'dead_jobs' THEN w.id NOT IN (SELECT unnest(reported_dead_jobs))
@@ -88,6 +76,7 @@ WITH walk AS (
 			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
 			WHEN 'all' THEN CASE
 				WHEN of_problem = 'dead_jobs' THEN ARRAY[9]
+				WHEN of_problem = 'no_handler' THEN ARRAY[0, 1, 2, 4, 5, 6, 7]
 				-- The other problems concern unfinished jobs that have been dequeued before.
 				WHEN of_problem IS NOT NULL THEN ARRAY[0, 2, 4, 5, 8]
 				WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4, 5, 6, 7, 8, 9, 10]

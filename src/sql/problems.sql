@@ -58,8 +58,8 @@ CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min', queue text DEFA
 COMMENT ON FUNCTION jobq.problems IS
 'Lists what needs attention, most severe first. Examples include paused queues with waiting jobs,
 queues without workers, blocked groups, dead jobs and unresponsive workers; see the monitoring
-guide. There is one row per cause. A failure stays listed until someone deals with it or a later run
-succeeds.
+guide. There is one row per cause, and it stays for as long as the cause does. A failure stays
+listed until someone deals with it or a later run succeeds.
 
 Limits and missing workers are reported once the queue''s oldest ready job has waited for min_wait
 (0 to 100 years). Pass `queue` to check only that queue and the conditions that stop all queues,
@@ -75,13 +75,13 @@ Columns:
 - key: Affected group, worker, schedule, outbox or job.
 - jobs: Number of jobs waiting or dead as a result. Counting stops at 1,000 jobs per group, and at
   5,000 dead jobs per error (fewer if many queues have some, and `message` then says "At least").
-- waiting: Number of jobs held up, including in other queues. For dependencies and missing
-  handlers, both counts are lower bounds.
+- waiting: Number of jobs held up, including in other queues. For dependencies, missing
+  transactions, and missing handlers in a long queue, both counts are lower bounds.
 - began_at: When the problem started, or NULL if unknown. For dead jobs, this is when the first one
   died. For a backlog, a limit or missing workers, it is when the oldest job became ready. For a
   schedule, it is the first of the consecutive runs that had the problem.
-- job_id, error: The dead, failing, locked or hung job (the latest, if several died) and the first
-  line of its error, up to 1,000 bytes. `error` is NULL if the jobs died of different errors.
+- job_id, error: The dead, failing, locked, hung or stuck job (the latest, if several died) and the
+  first line of its error, up to 1,000 bytes. `error` is NULL if the jobs died of different errors.
 - fix_function, fix_arguments: The function that `fix` calls and its named arguments, for use in a
   UI. NULL if `fix` does not call a jobq function.
 

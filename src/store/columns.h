@@ -39,7 +39,8 @@ enum
 	Anum_job_last_wait,
 	Anum_job_payload_bytes,
 	Anum_job_handler_attempts,
-	Natts_job = Anum_job_handler_attempts
+	Anum_job_yielded,
+	Natts_job = Anum_job_yielded
 };
 
 enum
@@ -376,6 +377,7 @@ enum
 	INDEX_JOB_UNIQUE_KEY,
 	INDEX_JOB_EXPIRES,
 	INDEX_JOB_OUTGOING,
+	INDEX_JOB_UNRUNNABLE,
 	INDEX_READY_SCAN = 0,
 	INDEX_READY_JOB,
 	INDEX_DELAYED_DUE = 0,

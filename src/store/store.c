@@ -275,6 +275,8 @@ matches_index_predicate(StoreTable *t, int n, TupleTableSlot *slot)
 	}
 	if (t->table_id == TABLE_JOB && n == INDEX_JOB_EXPIRES)
 		return !slot->tts_isnull[Anum_job_expires - 1];
+	if (t->table_id == TABLE_JOB && n == INDEX_JOB_UNRUNNABLE)
+		return slot_bool(slot, Anum_job_no_handler) || slot_bool(slot, Anum_job_no_transaction);
 	if (t->table_id == TABLE_STEP && n == INDEX_STEP_QUEUE)
 		return !slot->tts_isnull[Anum_step_queue_id - 1];
 	if (t->table_id == TABLE_LEASE && n == INDEX_LEASE_HOLDER)

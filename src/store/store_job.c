@@ -53,17 +53,20 @@ update_columns(StoreTable *t, TupleTableSlot *job, const ColumnUpdate *values, i
 /*
  * Record that a job no longer belongs to this lease. The update also makes lock attempts fail for
  * any transaction that read the old version of the row. A job that has started keeps its handler's
- * attempt limit.
+ * attempt limit, and no longer counts as unrunnable.
  */
 void
-store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, const Lease *lease, bool unstarted)
+store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, const Lease *lease, LeaseExit how)
 {
 	ColumnUpdate values[] = {
 		{Anum_job_left_token, Int64GetDatum(lease->token), false},
-		{Anum_job_unstarted, BoolGetDatum(unstarted), false},
+		{Anum_job_unstarted, BoolGetDatum(how == EXIT_UNSTARTED), false},
+		{Anum_job_yielded, BoolGetDatum(how == EXIT_YIELDED), false},
+		{Anum_job_no_handler, 0, true},
+		{Anum_job_no_transaction, 0, true},
 		{Anum_job_handler_attempts, Int32GetDatum(lease->handler_attempts), false}};
 
-	update_columns(t, job, values, lease->handler_attempts > 0 && !unstarted ? 3 : 2);
+	update_columns(t, job, values, how == EXIT_UNSTARTED ? 2 : lease->handler_attempts > 0 ? 6 : 5);
 }
 
 /*
@@ -113,10 +116,10 @@ store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
 	ColumnUpdate values[] = {
 		{Anum_job_run_at, TimestampTzGetDatum(since), false},
 		{Anum_job_returned, PointerGetDatum(returned), false},
-		{Anum_job_no_handler, BoolGetDatum(lacked == LACKS_HANDLER), false},
-		{Anum_job_no_transaction, BoolGetDatum(lacked == LACKS_TRANSACTION), false}};
+		{Anum_job_no_handler, BoolGetDatum(true), lacked != LACKS_HANDLER},
+		{Anum_job_no_transaction, BoolGetDatum(true), lacked != LACKS_TRANSACTION}};
 
-	update_columns(t, job, values, lengthof(values));
+	update_columns(t, job, values, lacked == LACKS_NOTHING ? 2 : lengthof(values));
 }
 
 /* Set a job to run as soon as all its dependencies have finished, whatever their outcomes. */

@@ -15,6 +15,14 @@ typedef enum WorkerLacks
 	LACKS_TRANSACTION
 } WorkerLacks;
 
+/* How an unfinished job is leaving its lease */
+typedef enum LeaseExit
+{
+	EXIT_UNSTARTED,
+	EXIT_FAILED, /* including a crash */
+	EXIT_YIELDED /* snoozed, suspended or continued as new */
+} LeaseExit;
+
 extern void store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
 								   WorkerLacks lacked, TimestampTz since);
 extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes,
@@ -23,7 +31,7 @@ extern void store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column);
 extern void store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at);
 extern bool store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 token);
 extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, const Lease *lease,
-									  bool unstarted);
+									  LeaseExit how);
 extern void store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now);
 extern void store_job_set_payload(TupleTableSlot *row, Datum payload, int64 size_bound);
 extern void store_job_set_last_wait(StoreTable *t, TupleTableSlot *job, const text *wait);

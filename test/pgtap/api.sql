@@ -128,7 +128,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease '
 			'batch returned crashes free_attempts cost dependent awaited left_token '
 			'no_handler no_transaction was_dead unstarted round last_wait payload_bytes '
-			'handler_attempts'),
+			'handler_attempts yielded'),
 		('dependency', 'job_id on_job ended since queue_id'),
 		('unresolved', 'seq job_id from_job cancels since'),
 		('member', 'batch job_id check_at in_after child unknown queue_id'),

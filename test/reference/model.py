@@ -223,7 +223,7 @@ class Model:
         self.leases = {}
         self.reservations = defaultdict(list)  # by (queue, key)
         self.schedules = {}
-        self.third_attempts = {}  # by job: when it last used its third or a later attempt
+        self.failing = set()  # jobs whose latest run used an attempt by failing
         self.rolled_back_starts = defaultdict(int)  # consecutive rolled-back claims, by job
         self.cancelled_parents = []  # jobs whose cancellation has yet to cascade to members
         self.last_id = self.last_place = 0
@@ -397,8 +397,7 @@ class Model:
         """Counts a failed attempt, and either schedules a retry or marks the job dead (rule 5)."""
         job.used_attempts += 1
         job.progress = None
-        if job.used_attempts >= 3:
-            self.third_attempts[job.id] = self.now
+        self.failing.add(job.id)
         if retry_in is None:
             retry_in = self.backoff(job, job.used_attempts)
         if not retry or job.used_attempts >= self.setting(job, "max_attempts"):
@@ -438,6 +437,8 @@ class Model:
         Any later jobs in the same group lease are released (rule 16).
         """
         behind = [self.jobs[i] for i in lease.jobs[1:]] if lease.group else []
+        if has_run and not crashed:
+            self.failing.discard(job.id)
         if has_run and not job.content.max_attempts:
             job.kept_attempts = job.handler.get("max_attempts", job.kept_attempts)  # rule 6
         for each in [job, *behind]:

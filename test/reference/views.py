@@ -218,8 +218,7 @@ def check_problems(server, model):
             expected.add(("queue_paused", job.queue, None))
     for job in model.jobs.values():
         is_live = job.phase in ("waiting", "active") and not job.deleted
-        is_recent = model.third_attempts.get(job.id, -inf) + 15 > model.now
-        if is_live and is_recent and job.used_attempts >= 3:
+        if is_live and job.id in model.failing and job.used_attempts >= 3:
             expected.add(("retrying_jobs", job.queue, None))
     same("the set of missing problems", expected - shown, set(), rule=23)
     about_deaths = "dead_jobs", "dead_schedule", "group_blocked"

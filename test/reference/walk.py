@@ -221,7 +221,6 @@ class Walk:
             self.server.crash()
         # The server keeps this state only in shared memory, so it is lost.
         model.rolled_back_starts.clear()
-        model.third_attempts.clear()
         self.events, self.last_event = {}, None
         for gate in model.gates.values():
             gate.rate_open_from += 5  # jobq persists rate-limit usage in advance

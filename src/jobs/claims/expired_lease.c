@@ -285,7 +285,7 @@ reclaim_ungrouped_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot
 		if ((row->locked_jobs_mask & (UINT64CONST(1) << i)) != 0 ||
 			!store_lease_fetch_job(tables->job, snapshot, row, i, job))
 			continue;
-		if (job_is_outgoing(tables->job, row, i, job, is_unstarted))
+		if (job_is_outgoing(tables->job, row, i, job, is_unstarted ? EXIT_UNSTARTED : EXIT_FAILED))
 			(void) transition_cancel_outgoing(tables, queue, job, &attempt,
 											  crashed ? NULL : build_expiry_error(row, job));
 		else if (is_unstarted)
@@ -341,7 +341,7 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 				crash_record_later_job(tables, queue, job);
 			group_lease_return_unstarted(&release, i, job, &attempt);
 		}
-		else if (job_is_outgoing(tables->job, row, i, job, false))
+		else if (job_is_outgoing(tables->job, row, i, job, EXIT_FAILED))
 		{
 			group_lease_save_group_key(&release, job);
 			(void) transition_cancel_outgoing(tables, queue, job, &attempt,

@@ -225,6 +225,7 @@ reserve_within_concurrency(QueueInfo *queue, int nrequested)
 		int64 used = my_active + (usage.is_exact ? usage.nactive : 0);
 
 		reservation = make_reservation(queue, (int) Max(Min(nrequested, capacity - used), 0));
+		queue->slot->claim_filled_limit = nrequested >= capacity - used;
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
 	queue->limit_has_reservations = usage.nreserved > my_reserved;
@@ -294,6 +295,32 @@ limit_has_capacity(QueueInfo *queue)
 	usage = get_limit_usage(queue);
 	queue->limit_has_reservations = usage.nreserved > 0;
 	return !usage.is_exact || usage.nactive + usage.nreserved < queue->concurrency;
+}
+
+/*
+ * Was the concurrency limit full until a job finished, at or after "since"? Then the free capacity
+ * is probably just waiting for the next claim. An empty queue's claims prove nothing, since they
+ * return no jobs.
+ */
+bool
+limit_was_full_since(QueueInfo *queue, TimestampTz since)
+{
+	bool was_full = false;
+	bool has_finished = false;
+	QueueSlot *slot;
+
+	if (queue->concurrency == 0 || queue->slot == NULL)
+		return false;
+	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
+	for (int i = 0; (slot = queue_next_limit_member(queue, &i)) != NULL;)
+	{
+		SpinLockAcquire(&slot->mutex);
+		was_full |= slot->claim_filled_limit && slot->counts[COUNT_READY] > 0;
+		has_finished |= slot->last_finish_at >= since;
+		SpinLockRelease(&slot->mutex);
+	}
+	LWLockRelease(&jobq_shared->limit_lock);
+	return was_full && has_finished;
 }
 
 /* Is the queue at its concurrency limit? Counts from the tables rather than shared memory. */

@@ -31,6 +31,7 @@ extern LimitReservation limit_reserve(QueueInfo *queue, int nrequested);
 extern void limit_shrink_reservation(QueueInfo *queue, LimitReservation *reservation, int njobs);
 extern bool limit_has_capacity(QueueInfo *queue);
 extern bool limit_concurrency_reached(QueueInfo *queue);
+extern bool limit_was_full_since(QueueInfo *queue, TimestampTz since);
 extern TimestampTz limit_next_start_time(QueueInfo *queue);
 extern TimestampTz limit_stable_next_start_time(QueueInfo *queue);
 

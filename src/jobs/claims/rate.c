@@ -279,11 +279,11 @@ available_capacity(const QueueInfo *queue, TimestampTz *next_start)
 }
 
 /*
- * Return true if the rate limit stopped throttling the queue only a moment ago. Workers take a
- * little while to retry, so any jobs that are still waiting should be attributed to the rate limit.
+ * Return true if the rate limit stopped throttling the queue less than grace_usecs ago. Workers
+ * take a little while to retry, so any jobs that are still waiting should be attributed to it.
  */
 bool
-rate_was_recently_throttled(QueueInfo *queue)
+rate_was_recently_throttled(QueueInfo *queue, int64 grace_usecs)
 {
 	TimestampTz throttled_until;
 	TimestampTz now = clock_now();
@@ -293,7 +293,7 @@ rate_was_recently_throttled(QueueInfo *queue)
 	SpinLockAcquire(&queue->slot->mutex);
 	throttled_until = queue->slot->rate_limited_until;
 	SpinLockRelease(&queue->slot->mutex);
-	return throttled_until <= now && now - RATE_RECENT_THROTTLE_USECS < throttled_until;
+	return throttled_until <= now && now - grace_usecs < throttled_until;
 }
 
 /*

@@ -8,7 +8,7 @@
 #include "cache/queue_cache.h"
 #include "transaction/deferred_list.h"
 
-/* How long rate_was_recently_throttled() stays true after capacity becomes available */
+/* How long we still blame a rate limit after capacity becomes available */
 #define RATE_RECENT_THROTTLE_USECS (100 * 1000)
 
 /* Changes to rate limit usage that this transaction will apply at commit */
@@ -23,7 +23,7 @@ rate_limit_enabled(const QueueInfo *queue)
 
 extern void rate_load_state(QueueInfo *queue);
 extern TimestampTz rate_next_start_time(QueueInfo *queue);
-extern bool rate_was_recently_throttled(QueueInfo *queue);
+extern bool rate_was_recently_throttled(QueueInfo *queue, int64 grace_usecs);
 extern int64 rate_begin_claim(QueueInfo *queue);
 extern bool rate_end_claim(QueueInfo *queue, int64 cost);
 extern void rate_adjust_cost(QueueInfo *queue, int64 old_cost, int64 cost);

@@ -664,7 +664,7 @@ group_lease_return_unstarted(GroupReleaseState *release, int position, TupleTabl
 							 const JobAttempt *attempt)
 {
 	group_lease_save_group_key(release, job);
-	if (job_is_outgoing(release->tables->job, release->lease, position, job, true))
+	if (job_is_outgoing(release->tables->job, release->lease, position, job, EXIT_UNSTARTED))
 	{
 		JobAttempt unstarted = *attempt;
 

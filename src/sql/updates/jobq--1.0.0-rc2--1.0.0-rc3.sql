@@ -41,7 +41,18 @@ $$;
 ALTER TABLE jobq_internal.queue ADD commands "char" CHECK (commands IN ('s', 'o'));
 ALTER TABLE jobq_internal.handler ADD command text, ADD defined_by text, ADD first_job bigint;
 ALTER TABLE jobq_internal.outcome ADD started timestamptz, ADD stopped timestamptz;
-ALTER TABLE jobq_internal.job ADD handler_attempts int;
+ALTER TABLE jobq_internal.job ADD handler_attempts int, ADD yielded boolean;
+UPDATE jobq_internal.job j SET yielded = true
+FROM (SELECT job_id, max(coalesce(retry_at, at)) AS retry_at
+	FROM jobq_internal.failure GROUP BY 1) f
+WHERE j.id = f.job_id AND f.retry_at < ANY (
+	SELECT d.visible_at FROM jobq_internal.delayed d WHERE d.job_id = j.id
+	UNION ALL
+	SELECT b.not_before FROM jobq_internal.group_backlog b WHERE b.job_id = j.id);
+UPDATE jobq_internal.job j SET no_handler = NULL, no_transaction = NULL
+WHERE (j.no_handler OR j.no_transaction)
+	AND NOT EXISTS (SELECT FROM jobq_internal.unrunnable_job u WHERE u.id = j.id);
+CREATE INDEX job_unrunnable ON jobq_internal.job (queue_id, id) WHERE no_handler OR no_transaction;
 ALTER TABLE jobq_internal.dead_letter ADD handler_attempts int;
 ALTER TABLE jobq_internal.lease ADD handler_attempts int, ADD handler_timeout boolean;
 UPDATE jobq_internal.step i SET queue_id = m.queue_id
@@ -88,8 +99,9 @@ counters below, NULL means false or 0.
 - batch: Batch that the job belongs to.
 - returned: Worker that released the job and its reason, if given. Stale if the time on the job''s
   ticket differs from run_at.
-- no_handler, no_transaction: That worker had no handler for the job, or could not begin its
-  transaction.
+- no_handler, no_transaction: A worker had no handler for the job, or could not begin its
+  transaction, and no run has ended since.
+- yielded: The latest run ended without failing, by a snooze, a wait or continue_as_new().
 - crashes: Consecutive crashes.
 - free_attempts: Attempts that crashed or preceded the latest new step.
 - cost: Rate limit cost per attempt. NULL means 1.
@@ -850,13 +862,17 @@ WITH walk AS (
 			AND (name_or_key IS NULL OR name_or_key IN (w.name, w.unique_key))
 			AND (in_group IS NULL OR w.group_key = in_group)
 			AND CASE WHEN of_problem IS NULL THEN true
-				WHEN of_problem IN ('no_handler', 'no_transaction') THEN EXISTS (
-					SELECT FROM jobq_internal.unrunnable_job u
-					WHERE u.id = w.id AND (u.no_handler IS TRUE) = (of_problem = 'no_handler')
-					OFFSET 0)
+				WHEN of_problem = 'no_handler' THEN coalesce(w.name, '') IN (
+					SELECT coalesce(u.name, '')
+					FROM (SELECT j.name, j.no_handler FROM jobq_internal.job j
+						WHERE j.queue_id = of_queue AND (j.no_handler OR j.no_transaction)
+						ORDER BY j.queue_id, j.id LIMIT 5000) u
+					WHERE u.no_handler)
+				WHEN of_problem = 'no_transaction' THEN (
+					SELECT j.no_transaction FROM jobq_internal.job j WHERE j.id = w.id)
 				WHEN of_problem = 'retrying_jobs' THEN EXISTS (
 					SELECT FROM jobq_internal.job j
-					WHERE j.id = w.id AND coalesce(j.free_attempts, 0) < (
+					WHERE j.id = w.id AND j.yielded IS NOT TRUE AND coalesce(j.free_attempts, 0) < (
 						SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id)
 					OFFSET 0)
 				WHEN of_problem = 'dead_jobs' THEN w.id NOT IN (SELECT unnest(reported_dead_jobs))
@@ -881,6 +897,7 @@ WITH walk AS (
 			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
 			WHEN 'all' THEN CASE
 				WHEN of_problem = 'dead_jobs' THEN ARRAY[9]
+				WHEN of_problem = 'no_handler' THEN ARRAY[0, 1, 2, 4, 5, 6, 7]
 				-- The other problems concern unfinished jobs that have been dequeued before.
 				WHEN of_problem IS NOT NULL THEN ARRAY[0, 2, 4, 5, 8]
 				WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4, 5, 6, 7, 8, 9, 10]
@@ -1660,6 +1677,41 @@ FROM run r
 WHERE r.instant > coalesce((SELECT g.instant FROM good g), '-infinity');
 END;
 
+COMMENT ON FUNCTION jobq.problems IS
+'Lists what needs attention, most severe first. Examples include paused queues with waiting jobs,
+queues without workers, blocked groups, dead jobs and unresponsive workers; see the monitoring
+guide. There is one row per cause, and it stays for as long as the cause does. A failure stays
+listed until someone deals with it or a later run succeeds.
+
+Limits and missing workers are reported once the queue''s oldest ready job has waited for min_wait
+(0 to 100 years). Pass `queue` to check only that queue and the conditions that stop all queues,
+which is faster than filtering the result.
+
+Columns:
+- kind: Machine-readable problem type.
+- queue: Affected queue, or NULL for a database-wide problem.
+- severity: `critical`, `warning` or `notice`.
+- message: One-line description. Control characters in names and errors are escaped.
+- fix: SQL that fixes the problem, with all names safely quoted, or NULL. A fix that needs your
+  judgment is commented out; remove the two dashes to run it.
+- key: Affected group, worker, schedule, outbox or job.
+- jobs: Number of jobs waiting or dead as a result. Counting stops at 1,000 jobs per group, and at
+  5,000 dead jobs per error (fewer if many queues have some, and `message` then says "At least").
+- waiting: Number of jobs held up, including in other queues. For dependencies, missing
+  transactions, and missing handlers in a long queue, both counts are lower bounds.
+- began_at: When the problem started, or NULL if unknown. For dead jobs, this is when the first one
+  died. For a backlog, a limit or missing workers, it is when the oldest job became ready. For a
+  schedule, it is the first of the consecutive runs that had the problem.
+- job_id, error: The dead, failing, locked, hung or stuck job (the latest, if several died) and the
+  first line of its error, up to 1,000 bytes. `error` is NULL if the jobs died of different errors.
+- fix_function, fix_arguments: The function that `fix` calls and its named arguments, for use in a
+  UI. NULL if `fix` does not call a jobq function.
+
+You see only queues whose jobs you can read. Members of pg_monitor see all queues, but without keys,
+errors or fixes that identify jobs. Query time depends on the number of queues, not jobs.
+
+Errors: 42704 if `queue` does not exist; 42501 if you cannot read it.';
+
 CREATE OR REPLACE VIEW jobq.status WITH (security_barrier) AS
 WITH problem AS MATERIALIZED (
 	SELECT p.kind, p.queue, p.ordinality FROM jobq.problems() WITH ORDINALITY p
@@ -1913,6 +1965,7 @@ COMMENT ON FUNCTION jobq_internal.compact_pg_depend IS
 'Internal: keeps dumps small if the application has views on jobq''s. The install and update scripts
 call it last, and a superuser calls it after pg_upgrade.';
 
+DROP VIEW jobq_internal.unrunnable_job;
 GRANT EXECUTE ON ROUTINE jobq.schedule_sql, jobq.enqueue_sql TO PUBLIC;
 GRANT SELECT ON jobq.commands TO PUBLIC;
 GRANT EXECUTE ON ROUTINE jobq._error_summary TO PUBLIC;

@@ -72,7 +72,7 @@ const PLAIN_FILTERS = [
 ];
 
 const PROBLEM_FILTERS = new Map([
-	['no_handler', 'for which a worker had no handler'],
+	['no_handler', 'that are waiting for a worker with the right handler'],
 	['no_transaction', 'for which a worker could not begin a transaction'],
 	['retrying_jobs', 'that have failed and are being retried'],
 	['dead_jobs', 'that the Overview reports as “failed permanently”'],

@@ -33,6 +33,17 @@ const DATED_BY_OLDEST_JOB = [
 	'unconfirmed_handler',
 ];
 
+// The queue's growth says nothing about these kinds, or about a group's problem.
+const AFFECTS_SOME_JOBS = [
+	'dead_jobs',
+	'dependency_cycle',
+	'no_handler',
+	'no_transaction',
+	'open_batch',
+	'partial_handler',
+	'stuck_jobs',
+];
+
 // The server reports at least this many schedule or group problems before truncating the list.
 const PROBLEM_LIMIT = 100;
 
@@ -80,6 +91,10 @@ const PROBLEM_LABELS = {
 		'No handler',
 		(p) => `No worker on ${p.queue} has a handler for ${p.key ?? 'unnamed jobs'}`,
 	],
+	partial_handler: [
+		'Mixed workers',
+		(p) => `Some workers on ${p.queue} have no handler for ${p.key ?? 'unnamed jobs'}`,
+	],
 	no_transaction: [
 		'No transaction',
 		(p) => `Workers on ${p.queue} cannot begin the transaction for ${p.key ?? 'unnamed jobs'}`,
@@ -119,7 +134,7 @@ const PROBLEM_LABELS = {
 				? `The last run of schedule ${p.key} raised a warning`
 				: `${pluralize(p.jobs, 'command')} in ${p.queue} raised a warning`,
 	],
-	stuck_jobs: ['Jobs stuck', (p) => `Jobs in ${p.queue} depend on a job that will not complete`],
+	stuck_jobs: ['Jobs stuck', (p) => `Jobs in ${p.queue} are waiting for failed dependencies`],
 	backlog: ['Behind', (p) => `${p.queue} is falling behind`],
 	lost_leases: ['Leases expiring', (p) => `Leases in ${p.queue} keep expiring`],
 	queue_paused: ['Paused', (p) => `Queue ${p.queue} is paused`],
@@ -144,8 +159,11 @@ export const problemTitle = (p) =>
 	p.summary ? `${p.queue}: ${p.summary}` : (PROBLEM_LABELS[p.kind]?.[1](p) ?? p.kind);
 
 // Identifies a problem across refreshes. Summaries have no key, so fall back to their index.
-const problemKey = (p, i) =>
-	p.summary ? i : p.kind === 'dead_jobs' && p.fix_function ? p.error_kind : p.key;
+function problemKey(p, i) {
+	if (p.summary) return i;
+	if (p.kind === 'stuck_jobs') return joinWithDots(p.job_id, p.fix_function, p.key);
+	return p.kind === 'dead_jobs' && p.fix_function ? p.error_kind : p.key;
+}
 
 // Returns a queue's status badge, given its most severe problem.
 export function problemBadge(p) {
@@ -196,12 +214,20 @@ export function problemDetail(p, workers = []) {
 		case 'group_retrying':
 		case 'backlog':
 		case 'no_handler':
+		case 'partial_handler':
 		case 'no_transaction': {
 			if (p.kind === 'group_retrying' && !p.key) return [renderMessage(p.message), lastError];
 			const hasJobLink = p.job_id && p.kind !== 'group_retrying'; // its message has one
 			const links = [hasJobLink && [' ', job, ' ·'], ' ', viewJobs];
 			return [renderMessage(p.message), lastError, links];
 		}
+		case 'stuck_jobs':
+			return [
+				renderMessage(p.message),
+				p.job_id && [' ', h('a', { href: `#job/${p.job_id}` }, 'View waiting job')],
+			];
+		case 'no_worker':
+			return [renderMessage(p.message), ' ', h('a', { href: '#workers' }, 'View workers')];
 		case 'queue_paused':
 		case 'group_paused':
 			if (!p.paused_by) return renderMessage(p.message);
@@ -229,8 +255,7 @@ export function problemButton(p, style) {
 
 function problemImpact(p, flow) {
 	const growthPerMinute = Math.round(backlogGrowth(flow));
-	const affectsWholeQueue =
-		!['dead_jobs', 'stuck_jobs'].includes(p.kind) && !p.kind.startsWith('group');
+	const affectsWholeQueue = !(AFFECTS_SOME_JOBS.includes(p.kind) || p.kind.startsWith('group'));
 	if (!p.waiting && !p.jobs)
 		return p.queue && h('small', null, h('a', { href: queueUrl(p.queue) }, p.queue));
 	const jobs = p.waiting ? pluralize(p.waiting, 'job', p.more_waiting) : jobCountText(p);

@@ -46,6 +46,8 @@ export function problemJobs(p) {
 					: { problem, except_errors: p.except_errors },
 			];
 		case 'no_handler':
+		case 'partial_handler':
+			return ['all', { problem: 'no_handler', ...nameFilter(p.key) }];
 		case 'no_transaction':
 			return ['all', { problem, ...nameFilter(p.key) }];
 		case 'retrying_jobs':

@@ -323,7 +323,9 @@ export default {
 		const workers = groupByWorker(data);
 		const version = mostCommonVersion(workers.filter((w) => w.state !== 'silent'));
 		const workerProblems = problems.filter((p) =>
-			['silent_worker', 'no_worker', 'no_handler', 'no_executor'].includes(p.kind),
+			['silent_worker', 'no_worker', 'no_handler', 'partial_handler', 'no_executor'].includes(
+				p.kind,
+			),
 		);
 		const counts = ['busy', 'idle', 'draining', 'silent'].map((s) => [
 			workers.filter((w) => w.state === s).length,

@@ -57,10 +57,11 @@ def build_scene(web):
 
     for name in "export", None:
         add("mail", "healthy", name, 3, COMPLETE)
-        add("mail", "healthy", name, 1, delay="1 day")
-        add("mail", f"has a handler for {name or 'unnamed'}", name, 2, release("no_handler"))
-    add("mail", "begin the transaction", "export", 2, release("no_transaction"))
-    add("mail", "healthy", "export", 1, "release(job_id, token, '1 hour')")
+        unhandled = f"has a handler for {name or 'unnamed'}"
+        add("mail", unhandled, name, 1, delay="1 day")
+        add("mail", unhandled, name, 2, release("no_handler"))
+    add("mail", "begin the transaction", "import", 2, release("no_transaction"))
+    add("mail", "healthy", "import", 1, "release(job_id, token, '1 hour')")
 
     add("orders", "healthy", "ship", 1, die("no stock"), group="blocked")
     add("orders", "healthy", "ship", 1, die("no stock"))

@@ -1,0 +1,109 @@
+/*-------------------------------------------------------------------------
+ *
+ * unrunnable_names.c
+ *		Track which workers have recently released or run the jobs with a name.
+ *
+ * Workers don't register their handlers, so problems() infers from these records whether all of a
+ * queue's workers lack a handler, only some do, or the cause has been fixed. We track a name once a
+ * worker has released one of its jobs as unrunnable. Names are stored as hashes, since a collision
+ * can only affect a diagnosis.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "common/hashfn.h"
+
+#include "base/compat.h"
+#include "shmem/unrunnable_names.h"
+
+static uint32
+hash_string(const char *value)
+{
+	return value ? hash_bytes((const unsigned char *) value, strlen(value)) : 0;
+}
+
+static uint32
+hash_text(const text *value)
+{
+	return value ? hash_bytes((const unsigned char *) VARDATA_ANY(value), VARSIZE_ANY_EXHDR(value))
+				 : 0;
+}
+
+/* Return a name's entry, or NULL. The caller must hold the slot's mutex. */
+static UnrunnableName *
+find_entry(QueueSlot *slot, uint32 name_hash)
+{
+	for (int i = 0; i < slot->num_unrunnable_names; i++)
+		if (slot->unrunnable_names[i].name_hash == name_hash)
+			return &slot->unrunnable_names[i];
+	return NULL;
+}
+
+/* Add an entry, evicting the least recently released name if necessary. Requires the mutex. */
+static UnrunnableName *
+add_entry(QueueSlot *slot, uint32 name_hash)
+{
+	UnrunnableName *entry = slot->unrunnable_names;
+
+	if (slot->num_unrunnable_names < MAX_UNRUNNABLE_NAMES)
+		entry += slot->num_unrunnable_names++;
+	else
+		for (int i = 1; i < MAX_UNRUNNABLE_NAMES; i++)
+			if (slot->unrunnable_names[i].released.at < entry->released.at)
+				entry = &slot->unrunnable_names[i];
+	*entry = (UnrunnableName) {.name_hash = name_hash};
+	return entry;
+}
+
+/*
+ * Record that a worker has released a job as unrunnable, or else has run it. name and worker can
+ * be NULL. A rollback doesn't undo this, because it doesn't change what the worker can run.
+ */
+void
+unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker, bool released,
+						TimestampTz now)
+{
+	uint32 name_hash = hash_text(name);
+	WorkerSighting sighting = {hash_text(worker), now};
+	UnrunnableName *entry;
+
+	SpinLockAcquire(&slot->mutex);
+	entry = find_entry(slot, name_hash);
+	if (released)
+		(entry ? entry : add_entry(slot, name_hash))->released = sighting;
+	else if (entry)
+		entry->ran = sighting;
+	SpinLockRelease(&slot->mutex);
+}
+
+/* Return a copy of a name's entry, or zeroes if there is none. slot and name can be NULL. */
+UnrunnableName
+unrunnable_names_find(QueueSlot *slot, const char *name)
+{
+	uint32 name_hash = hash_string(name);
+	UnrunnableName copy = {0};
+	const UnrunnableName *entry;
+
+	if (slot == NULL)
+		return copy;
+	SpinLockAcquire(&slot->mutex);
+	if ((entry = find_entry(slot, name_hash)) != NULL)
+		copy = *entry;
+	SpinLockRelease(&slot->mutex);
+	return copy;
+}
+
+/* Return a sighting of the named worker, or of an unnamed one if worker is NULL. */
+WorkerSighting
+worker_sighting(const char *worker, TimestampTz at)
+{
+	return (WorkerSighting) {hash_string(worker), at};
+}
+
+/* Is the report from the process that was seen, rather than a later one with the same name? */
+bool
+worker_sighting_matches(WorkerSighting sighting, const WorkerReport *report)
+{
+	return sighting.worker_hash == hash_string(report->name) && report->started_at <= sighting.at;
+}

@@ -1,0 +1,13 @@
+/* unrunnable_names.h: which workers have recently released or run the jobs with a name */
+#ifndef JOBQ_UNRUNNABLE_NAMES_H
+#define JOBQ_UNRUNNABLE_NAMES_H
+
+#include "shmem/shmem.h"
+
+extern void unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker,
+									bool released, TimestampTz now);
+extern UnrunnableName unrunnable_names_find(QueueSlot *slot, const char *name);
+extern WorkerSighting worker_sighting(const char *worker, TimestampTz at);
+extern bool worker_sighting_matches(WorkerSighting sighting, const WorkerReport *report);
+
+#endif
