@@ -24,6 +24,7 @@
 #include "admin/schedules.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/jsonb_push.h"
 #include "base/limits.h"
 #include "base/result.h"
 #include "cache/installation.h"
@@ -394,8 +395,9 @@ schedule_enqueue(Datum name, int64 version, TimestampTz scheduled_at, bool jitte
 		.expected = SPI_OK_SELECT,
 		.force_index_scan = true,
 		.nargs = 4,
-		.argtypes = {TEXTOID, INT8OID, TIMESTAMPTZOID, FLOAT8OID}};
-	Datum values[] = {name, Int64GetDatum(version), TimestampTzGetDatum(scheduled_at),
+		.argtypes = {TEXTOID, INT8OID, TEXTOID, FLOAT8OID}};
+	Datum values[] = {name, Int64GetDatum(version),
+					  CStringGetTextDatum(json_format_time(scheduled_at)),
 					  Float8GetDatum(jitter ? pg_prng_double(&pg_global_prng_state) : 0)};
 	bool isnull;
 

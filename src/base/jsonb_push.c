@@ -10,7 +10,10 @@
  */
 #include "postgres.h"
 
+#include "catalog/pg_type.h"
+#include "utils/json.h"
 #include "utils/numeric.h"
+#include "utils/timestamp.h"
 
 #include "base/jsonb_push.h"
 
@@ -56,6 +59,18 @@ jsonb_push_string(JsonbInState *state, const char *key, const char *value)
 		v.val.string.len = strlen(value);
 	}
 	push_jsonb_value_compat(state, WJB_VALUE, &v);
+}
+
+/*
+ * Format a time for stored JSON. Unlike to_jsonb(), this always uses UTC, so the text doesn't
+ * depend on the time zone of the session that happened to write it. The result is palloc'd.
+ */
+char *
+json_format_time(TimestampTz time)
+{
+	const int utc_offset = 0;
+
+	return JsonEncodeDateTime(NULL, TimestampTzGetDatum(time), TIMESTAMPTZOID, &utc_offset);
 }
 
 /* Add an integer field. */

@@ -12,10 +12,8 @@
 #include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
-#include "utils/datetime.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
-#include "utils/json.h"
 #include "utils/jsonb.h"
 #include "utils/timestamp.h"
 
@@ -564,7 +562,6 @@ transition_add_origin_header(Datum headers, bool isnull, const DeadJobOrigin *so
 {
 	JsonbInState state = {0};
 	Jsonb *origin_json;
-	char died[MAXDATELEN + 1];
 
 	jsonb_push(&state, WJB_BEGIN_OBJECT);
 	jsonb_push_key(&state, ORIGIN_HEADER);
@@ -575,8 +572,7 @@ transition_add_origin_header(Datum headers, bool isnull, const DeadJobOrigin *so
 	jsonb_push_string(&state, "reason", source->reason);
 	if (source->error)
 		jsonb_push_string(&state, "error", text_to_cstring(source->error));
-	JsonEncodeDateTime(died, TimestampTzGetDatum(source->died_at), TIMESTAMPTZOID, NULL);
-	jsonb_push_string(&state, "finished_at", died);
+	jsonb_push_string(&state, "finished_at", json_format_time(source->died_at));
 	jsonb_push(&state, WJB_END_OBJECT);
 	origin_json = jsonb_push_finish(&state, WJB_END_OBJECT);
 

@@ -12,8 +12,6 @@
 #include "postgres.h"
 
 #include "utils/builtins.h"
-#include "utils/datetime.h"
-#include "utils/json.h"
 #include "utils/jsonb.h"
 #include "utils/timestamp.h"
 
@@ -137,8 +135,7 @@ store_push_timestamp(JsonbInState *state, const char *key, TupleTableSlot *slot,
 	bool isnull;
 	Datum time = slot_datum(slot, attnum, &isnull);
 
-	jsonb_push_string(state, key,
-					  isnull ? NULL : JsonEncodeDateTime(NULL, time, TIMESTAMPTZOID, NULL));
+	jsonb_push_string(state, key, isnull ? NULL : json_format_time(DatumGetTimestampTz(time)));
 }
 
 /* Add a nullable text column to the jsonb object being built. */
