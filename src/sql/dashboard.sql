@@ -31,7 +31,8 @@ BEGIN
 	ELSIF request ? 'job_id' THEN
 		subject := 'job ' || (request ->> 'job_id')::bigint;
 		SELECT jsonb_build_object('state', j.state, 'outdated', j.outdated, 'priority', j.priority,
-			'start_time', j.run_at, 'finished_at', j.finished_at,
+			'start_time', j.run_at, 'finished_at', j.finished_at, 'round', j.round,
+			'retrying', j.state = 'delayed' AND jobq._is_retryable(j.job_id),
 			'payload_hash', CASE current_setting('jobq_web.payloads', true)
 				WHEN 'shown' THEN hashtext(j.payload::text) END)
 		INTO actual
@@ -51,7 +52,7 @@ BEGIN
 		subject := format('queue "%s"', of_queue);
 		SELECT jsonb_build_object('paused', q.paused, 'concurrency', q.concurrency,
 			'group_concurrency', q.group_concurrency, 'rate_limit', q.rate_limit,
-			'rate_interval', q.rate_interval)
+			'rate_interval', q.rate_interval, 'rate_burst', q.rate_burst)
 		INTO actual
 		FROM jobq.queues q
 		WHERE q.queue = of_queue;
@@ -59,17 +60,20 @@ BEGIN
 	PERFORM jobq._require(actual IS NOT NULL, subject || ' no longer exists');
 
 	SELECT CASE WHEN s.key = 'state' THEN 'is now ' || a.value
+		WHEN s.key = 'round' THEN 'is now in round ' || a.value
+		WHEN s.key = 'start_time' THEN 'now has a different start time'
 		WHEN s.key = 'payload_hash' THEN 'now has a different payload'
 		WHEN s.key = 'finished_at' THEN 'has been retried in the meantime'
 		WHEN s.key = 'blocking_job' THEN
 			coalesce('is now blocked by job ' || a.value, 'is no longer blocked')
 		WHEN a.value = 'true' THEN 'is now ' || s.key
 		WHEN a.value = 'false' THEN 'is no longer ' || s.key
-		ELSE 'now has a different ' || replace(s.key, '_', ' ') END
+		ELSE 'now has a different ' || replace(s.key, '_', ' ') || ': '
+			|| coalesce(a.value, 'none') END
 	INTO change
 	FROM jsonb_each(request -> 'seen') s, LATERAL (SELECT actual ->> s.key) a (value)
 	WHERE s.value @> (actual -> s.key) IS NOT TRUE
-	ORDER BY s.key <> 'state'
+	ORDER BY s.key <> 'state', s.key <> 'round'
 	LIMIT 1;
 	RETURN jobq._require(NOT FOUND, subject || ' ' || change);
 END
@@ -79,6 +83,20 @@ COMMENT ON FUNCTION jobq._require_unchanged IS
 request names it with job_id, with `queue` and group_key, or with just `queue`. Its optional `seen`
 object maps each property to the expected value, or to an array of acceptable values. It takes no
 locks, so it only notices changes that have been committed.';
+
+CREATE FUNCTION jobq._has_run_since(job_id bigint, start_at timestamptz)
+	RETURNS boolean LANGUAGE sql STABLE
+RETURN EXISTS (
+	SELECT FROM jobq.job($1) j
+	WHERE CASE j.state WHEN 'dead' THEN j.finished_at
+		WHEN 'suspended' THEN (
+			SELECT max(t.started_at) FROM jobq._timeline(j.job_id) t WHERE t.kind <> 'signal')
+		ELSE (j.failures -> -1 ->> 'finished_at')::timestamptz END
+		BETWEEN start_at AND jobq.clock());
+COMMENT ON FUNCTION jobq._has_run_since IS
+'Internal: returns true if the job has failed, died, or run and suspended again since this time. A
+run that ends in a snooze or a new round leaves no such record, so to detect one, compare the job''s
+round and start time.';
 
 CREATE FUNCTION jobq._can_rerun(job_id bigint)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_can_rerun';

@@ -67,7 +67,7 @@ group_key are the job''s, and started_at and `worker` describe the attempt. A ro
 
 A failure is retained as long as its job: for keep_completed after the job finishes, for keep_dead
 after it dies, or until you delete it. With `keep_completed => ''0''`, a job''s failures disappear
-as soon as it succeeds.
+as soon as it succeeds. continue_as_new() discards the failures of the round that it ends.
 
 A query reads only jobs that have failed. Filter by `queue` or job_id to read fewer; a filter on
 failed_at does not use an index.';

@@ -158,7 +158,9 @@ SELECT u.queue, u.group_key, u.state,
 	u.blocked_reason, u.head_job_id, u.wait_began_at, u.worker, u.wake_at, u.token,
 	u.lease_expires_at, u.priority, u.turn, u.weight, u.lease, u.rate_limit,
 	CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval, u.concurrency,
-	u.active
+	u.active,
+	(SELECT p.since FROM jobq_internal.pause p
+		WHERE p.queue_id = u.queue_id AND p.group_key = u.group_key) AS paused_at
 FROM jobq_internal.group_full u
 WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.groups IS
@@ -200,6 +202,8 @@ COMMENT ON COLUMN jobq.groups.turn IS
 COMMENT ON COLUMN jobq.groups.weight IS
 'Number of turns the group gets per round, where an ordinary group gets one.';
 COMMENT ON COLUMN jobq.groups.lease IS 'Lease duration used when the worker does not specify one.';
+COMMENT ON COLUMN jobq.groups.paused_at IS
+'When the group was paused. NULL if it is not paused or the time is unknown.';
 COMMENT ON COLUMN jobq.groups.blocked_reason IS
 '`dead job N: reason` if the group needs unblock_group(), `paused` if it needs resume_group(), or
 both. A group paused while a worker holds it shows `paused` here while its state is still
@@ -252,7 +256,7 @@ FROM jobq_internal.queue q
 	CROSS JOIN LATERAL (
 		SELECT v.group_key, v.state, v.jobs, v.blocked_reason, v.head_job_id, v.wait_began_at,
 			v.worker, v.wake_at, v.token, v.lease_expires_at, v.priority, v.turn, v.weight, v.lease,
-			v.rate_limit, v.rate_interval, v.concurrency, v.active
+			v.rate_limit, v.rate_interval, v.concurrency, v.active, v.paused_at
 		FROM jobq.groups v
 		WHERE v.queue = q.name AND v.group_key = ANY (k.keys)
 		OFFSET 0

@@ -32,8 +32,8 @@ Arguments:
 - job_name, priority, expires_in, max_attempts, timeout, cost, headers, group_key: Job options, as
   for enqueue().
 
-Each job also receives the headers `schedule` and scheduled_at. Updating a schedule preserves its
-next run time unless `cron` or `timezone` changes.
+Each job also receives the headers `schedule` and scheduled_at (in UTC). Updating a schedule
+preserves its next run time unless `cron` or `timezone` changes.
 
 Errors: 22023 if the expression, time zone or a policy is invalid, a one-time schedule is in the
 past, or job_name is missing and the queue has an in-database handler with the schedule''s name;

@@ -194,6 +194,7 @@ INSERT INTO expected
 		('_live_state', 'cmr', $$SELECT jobq._live_state({delayed})$$),
 		('_is_retryable', 'cmr', $$SELECT jobq._is_retryable({dead}) OR NULL$$),
 		('_can_rerun', 'cmr', $$SELECT jobq._can_rerun({done}) OR NULL$$),
+		('_has_run_since', 'cmr', $$SELECT jobq._has_run_since({dead}, '-infinity') OR NULL$$),
 		('_require', 'x', $$SELECT jobq._require(true, '')$$),
 		('_require_unchanged', 'x', $$SELECT jobq._require_unchanged('{}')$$),
 		('unnest_failures', 'x', $$SELECT count(*) FROM jobq_internal.unnest_failures('[{}]')$$),

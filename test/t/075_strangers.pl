@@ -121,6 +121,7 @@ my %arguments = (
 	end_leases => [ q{'w', 'q'}, q{'w'} ],
 	events => [ '', q{queue => 'q'} ],
 	_write_many => [qq{'{}', '{}', NULL, NULL, '[["_step", $active, $token, "n", 1, false]]'}],
+	_has_run_since => [ map { "$_, '-infinity'" } @jobs ],
 	_require => [q{true, 'n'}],
 	_require_unchanged => [ map { qq{'{"job_id": $_, "seen": {"state": "ready"}}'} } @jobs ],
 	_job_stats => [ '', q{'q'}, q{per => 'group'} ],

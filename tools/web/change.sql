@@ -4,6 +4,11 @@
 --
 -- A request about one job, group or queue can say what the user saw, in "seen". If that no longer
 -- holds, or a statement for one job cannot do all that was asked, it fails and changes nothing.
+--
+-- A job can run and return to the same state, and a queue can be resumed and paused again. So the
+-- page also sends "as_of", the time of the data that the user saw. Cancelling, pausing and draining
+-- ignore it. Other statements leave alone what has happened between then and now. (A time can be
+-- in the future after a test clock was reset.)
 
 --- pause_queue manage
 SELECT jobq.pause_queue($1::jsonb ->> 'queue', nullif($1::jsonb ->> 'reason', ''))::text AS result
@@ -11,6 +16,11 @@ WHERE jobq._require_unchanged($1::jsonb)
 
 --- resume_queue manage
 SELECT jobq.resume_queue($1::jsonb ->> 'queue')::text AS result
+WHERE jobq._require_unchanged($1::jsonb) AND jobq._require(NOT EXISTS (
+		SELECT FROM jobq.queues q
+		WHERE q.queue = $1::jsonb ->> 'queue'
+			AND q.paused_at BETWEEN ($1::jsonb ->> 'as_of')::timestamptz AND jobq.clock()),
+	format('queue "%s" has a newer pause than the one you saw', $1::jsonb ->> 'queue'))
 
 --- purge_queue manage
 SELECT jobq.purge_queue($1::jsonb ->> 'queue',
@@ -22,10 +32,12 @@ SELECT jobq.alter_queue($1::jsonb ->> 'queue',
 	concurrency => nullif($1::jsonb ->> 'concurrency', '')::int,
 	rate_limit => nullif($1::jsonb ->> 'rate_limit', '')::int,
 	rate_interval => nullif($1::jsonb ->> 'rate_interval', '')::interval,
+	rate_burst => nullif($1::jsonb ->> 'rate_burst', '')::int,
 	group_concurrency => ($1::jsonb ->> 'group_concurrency')::int,
 	events => CASE WHEN $1::jsonb ? 'events' THEN ARRAY(
 		SELECT e FROM jsonb_array_elements_text($1::jsonb -> 'events') e) END,
-	reset => ARRAY(SELECT s FROM unnest('{concurrency,rate_limit,rate_interval}'::text[]) s
+	reset => ARRAY(
+		SELECT s FROM unnest('{concurrency,rate_limit,rate_interval,rate_burst}'::text[]) s
 		WHERE $1::jsonb ->> s = ''))::text AS result
 WHERE jobq._require_unchanged($1::jsonb)
 
@@ -36,7 +48,8 @@ SELECT jobq.start_handlers() AS result WHERE $1::jsonb IS NOT NULL
 -- Skip outdated jobs, which only retry_job accepts.
 SELECT jobq.redrive($1::jsonb ->> 'queue', ARRAY(
 	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated))) AS result
+	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated)
+		AND NOT jobq._has_run_since(i::bigint, ($1::jsonb ->> 'as_of')::timestamptz))) AS result
 
 --- retry_job manage
 -- If the request has a payload, save it first.
@@ -52,17 +65,16 @@ FROM (
 	) j
 
 --- unblock_group manage
--- Returns true if the group is also paused. The blocking job must not have died again since
--- "as_of", when the screen was loaded. If that was the job's own screen, "job" says what it showed.
+-- Returns true if the group is also paused. On the blocking job's own screen, "job" says what the
+-- user saw of that job.
 SELECT EXISTS (SELECT FROM jobq.groups g
 		WHERE g.queue = $1::jsonb ->> 'queue' AND g.group_key = $1::jsonb ->> 'group_key'
 			AND g.blocked_reason LIKE '%paused') AS result,
 	jobq.unblock_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
 		coalesce($1::jsonb ->> 'head', 'retry'))
 WHERE CASE WHEN jobq._require_unchanged($1::jsonb) THEN jobq._require_unchanged($1::jsonb -> 'job')
-	AND jobq._require(NOT EXISTS (
-			SELECT FROM jobq.job(($1::jsonb -> 'seen' ->> 'blocking_job')::bigint) j
-			WHERE j.finished_at > ($1::jsonb ->> 'as_of')::timestamptz),
+	AND jobq._require(NOT jobq._has_run_since(($1::jsonb -> 'seen' ->> 'blocking_job')::bigint,
+			($1::jsonb ->> 'as_of')::timestamptz),
 		format('job %s has been retried in the meantime', $1::jsonb -> 'seen' ->> 'blocking_job')) END
 
 --- pause_group manage
@@ -75,7 +87,11 @@ SELECT EXISTS (SELECT FROM jobq.groups g
 		WHERE g.queue = $1::jsonb ->> 'queue' AND g.group_key = $1::jsonb ->> 'group_key'
 			AND g.blocked_reason LIKE 'dead job%') AS result,
 	jobq.resume_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key')
-WHERE jobq._require_unchanged($1::jsonb)
+WHERE jobq._require_unchanged($1::jsonb) AND jobq._require(NOT EXISTS (
+		SELECT FROM jobq.groups g
+		WHERE g.queue = $1::jsonb ->> 'queue' AND g.group_key = $1::jsonb ->> 'group_key'
+			AND g.paused_at BETWEEN ($1::jsonb ->> 'as_of')::timestamptz AND jobq.clock()),
+	format('group "%s" has a newer pause than the one you saw', $1::jsonb ->> 'group_key'))
 
 --- alter_group manage
 SELECT jobq.alter_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
@@ -88,16 +104,28 @@ SELECT jobq.alter_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
 WHERE jobq._require_unchanged($1::jsonb)
 
 --- signal own
+-- The job must be in the same wait. It can wait for one signal many times, even within a round.
 SELECT jobq.signal(($1::jsonb ->> 'job_id')::bigint, $1::jsonb ->> 'name',
 	nullif($1::jsonb ->> 'payload', '')::jsonb) AS result
-WHERE jobq._require(EXISTS (SELECT FROM jobq.signals s
+FROM (
+		SELECT min(s.at) AS since FROM jobq.signals s
 		WHERE s.job_id = (SELECT ($1::jsonb ->> 'job_id')::bigint) AND s.name = $1::jsonb ->> 'name'
-			AND s.status = 'waiting'),
-	format('job %s is no longer waiting for this signal', $1::jsonb ->> 'job_id'))
+			AND s.status = 'waiting'
+	) wait
+WHERE CASE WHEN jobq._require(wait.since IS NOT NULL,
+		format('job %s is no longer waiting for this signal', $1::jsonb ->> 'job_id'))
+	THEN jobq._require(
+		(wait.since BETWEEN ($1::jsonb ->> 'as_of')::timestamptz AND jobq.clock()) IS NOT TRUE,
+		format('job %s has run in the meantime, and is waiting for this signal again',
+			$1::jsonb ->> 'job_id')) END
 
 --- drain_worker grant
--- "worker" is a name or an array of names, as in undrain_worker.
-SELECT sum(jobq.drain_worker(w #>> '{}')) AS result
+-- "worker" is a name or an array of names, as in undrain_worker. The result lists those that are
+-- not running. We drain them anyway, because a plain SQL worker is not listed between jobs.
+SELECT json_build_object('groups', sum(jobq.drain_worker(w #>> '{}')),
+	'gone', json_agg(w) FILTER (WHERE w #>> '{}' NOT IN (
+		SELECT r.worker FROM jobq.workers r WHERE r.state <> 'silent' AND r.worker IS NOT NULL)))
+	AS result
 FROM jsonb_path_query($1::jsonb, '$.worker[*]') w
 
 --- undrain_worker grant
@@ -118,17 +146,24 @@ WHERE jobq._require_unchanged($1::jsonb)
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result
 
 --- run_now manage
--- The jobs may have changed state since the page was rendered. Skip dead jobs, which this button
--- must not redrive, and jobs waiting for a signal, which would just suspend again.
+-- Skip dead jobs, which this button must not redrive, and jobs waiting for a signal, which would
+-- just suspend again. A job that is delayed after a round or a snooze has no record of when it ran,
+-- so "delayed" maps the IDs of the delayed jobs that the user saw to their round and start time.
 SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 	SELECT j.job_id FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i, jobq.job(i::bigint) j
-	WHERE j.state <> 'dead' AND (j.state <> 'suspended' OR 0 = (
-		SELECT count(*) FROM jobq.signals s WHERE s.job_id = j.job_id AND s.status = 'waiting'))))
+	WHERE CASE j.state WHEN 'pending' THEN true
+			WHEN 'delayed' THEN $1::jsonb -> 'delayed' -> i = jsonb_build_array(j.round, j.run_at)
+			WHEN 'suspended' THEN 0 = (SELECT count(*) FROM jobq.signals s
+				WHERE s.job_id = j.job_id AND s.status = 'waiting') END
+		AND NOT jobq._has_run_since(j.job_id, ($1::jsonb ->> 'as_of')::timestamptz)))
 WHERE status IN ('ok', 'pending', 'replayed')
 
 --- run_job_now manage
 SELECT r.status AS result
-FROM jobq.run_now(CASE WHEN jobq._require_unchanged($1::jsonb)
+FROM jobq.run_now(CASE WHEN NOT jobq._require_unchanged($1::jsonb) THEN NULL
+	WHEN jobq._require(NOT jobq._has_run_since(($1::jsonb ->> 'job_id')::bigint,
+			($1::jsonb ->> 'as_of')::timestamptz),
+		format('job %s has run in the meantime', $1::jsonb ->> 'job_id'))
 	THEN ARRAY[($1::jsonb ->> 'job_id')::bigint] END) r
 WHERE jobq._require(r.status IN ('ok', 'pending', 'replayed'),
 	format('job %s is locked or has just changed', r.job_id))
@@ -137,19 +172,22 @@ WHERE jobq._require(r.status IN ('ok', 'pending', 'replayed'),
 -- Retry only the jobs that are still dead or awaiting a retry, and are in one of the given states.
 SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 	SELECT j.job_id FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i, jobq.job(i::bigint) j
-	WHERE $1::jsonb -> 'states' ? j.state AND jobq._is_retryable(j.job_id)))
+	WHERE $1::jsonb -> 'states' ? j.state AND jobq._is_retryable(j.job_id)
+		AND NOT jobq._has_run_since(j.job_id, ($1::jsonb ->> 'as_of')::timestamptz)))
 WHERE status = 'ok'
 
 --- cancel own
--- Skip jobs that are no longer in one of the given states. Roll back if a job has died while
--- cancel() waited for its lock, or we would unblock its group.
-SELECT count(*) AS result
-FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-WHERE CASE WHEN $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)
-	THEN CASE jobq.cancel(i::bigint) WHEN 'not_found' THEN false
-		WHEN 'finished' THEN NOT jobq._require_unchanged(jsonb_build_object('job_id', i,
-			'seen', '{"state": ["completed", "cancelled", "expired"]}'::jsonb))
-		ELSE true END END
+-- Returns the number of jobs affected, and how many of them are active, and so were only asked to
+-- stop. Skip finished and dead jobs. Roll back if a job has died while cancel() waited for its
+-- lock, or we would unblock its group.
+SELECT json_build_object('jobs', count(*), 'active', count(*) FILTER (WHERE c.status = 'active'))
+	AS result
+FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i,
+	jobq.cancel((SELECT j.job_id FROM jobq.job(i::bigint) j WHERE j.finished_at IS NULL)) c (status)
+WHERE CASE c.status WHEN 'not_found' THEN false
+	WHEN 'finished' THEN NOT jobq._require_unchanged(jsonb_build_object('job_id', i,
+		'seen', '{"state": ["completed", "cancelled", "expired"]}'::jsonb))
+	ELSE true END
 
 --- cancel_job own
 -- As above, the job may die while cancel() waits.
@@ -167,19 +205,23 @@ FROM jobq.delete_jobs(CASE WHEN jobq._require_unchanged($1::jsonb)
 --- delete_jobs manage
 SELECT count(*) AS result FROM jobq.delete_jobs(ARRAY(
 	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-	WHERE $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)))
+	WHERE $1::jsonb -> 'states' ? (SELECT j.state FROM jobq.job(i::bigint) j)
+		AND NOT jobq._has_run_since(i::bigint, ($1::jsonb ->> 'as_of')::timestamptz)))
 WHERE status = 'ok'
 
 --- alter_job manage
+-- Read run_at in "zone", the time zone that the page shows. It may not be the connection's.
 SELECT jobq.alter_job(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload')::jsonb,
-	($1::jsonb ->> 'priority')::int, run_at => ($1::jsonb ->> 'run_at')::timestamptz)::text
-	AS result
+	($1::jsonb ->> 'priority')::int,
+	run_at => CASE WHEN $1::jsonb ? 'run_at' AND set_config('timezone',
+			coalesce($1::jsonb ->> 'zone', current_setting('timezone')), true) IS NOT NULL
+		THEN ($1::jsonb ->> 'run_at')::timestamptz END)::text AS result
 WHERE jobq._require_unchanged($1::jsonb)
 
 --- end_leases manage
--- The worker must hold the same jobs as at "as_of", when the screen was loaded, and "jobs" is their
--- number, if it was shown. A busy worker with one hung job would never pass that check, so with
--- "all", one job from that time is enough. Roll back if the worker claims more after the check.
+-- The worker must hold the same jobs as at "as_of", and "jobs" is their number, if it was shown. A
+-- busy worker with one hung job would never pass that check, so with "all", one job from that time
+-- is enough. Roll back if the worker claims more after the check.
 WITH held AS (
 	SELECT count(*) AS jobs,
 		count(*) FILTER (WHERE j.started_at > ($1::jsonb ->> 'as_of')::timestamptz) AS newer,
@@ -197,10 +239,22 @@ FROM held h, jobq.end_leases(CASE WHEN jobq._require(CASE WHEN h.jobs = 0 THEN t
 WHERE jobq._require(requeued <= h.jobs OR $1::jsonb -> 'all' = 'true', h.refusal)
 
 --- run_schedule manage
+-- Only a run that was started by hand is recorded at the very moment when it is due.
 SELECT jobq.run_schedule($1::jsonb ->> 'name')::text AS result
+WHERE jobq._require(NOT EXISTS (
+		SELECT FROM jobq.schedule_runs r
+		WHERE r.schedule = $1::jsonb ->> 'name' AND r.outcome = 'enqueued' AND r.at = r.scheduled_at
+			AND r.at BETWEEN ($1::jsonb ->> 'as_of')::timestamptz AND jobq.clock()),
+	format('someone has run schedule "%s" in the meantime', $1::jsonb ->> 'name'))
 
 --- pause_schedule manage
 SELECT jobq.pause_schedule($1::jsonb ->> 'name')::text AS result
 
 --- resume_schedule manage
-SELECT jobq.resume_schedule($1::jsonb ->> 'name')::text AS result
+-- Returns true if the next run is already due, or NULL if there is none.
+SELECT jobq.resume_schedule($1::jsonb ->> 'name') <= jobq.clock() AS result
+WHERE jobq._require(NOT EXISTS (
+		SELECT FROM jobq.schedule_runs r
+		WHERE r.schedule = $1::jsonb ->> 'name' AND r.outcome = 'paused'
+			AND r.at BETWEEN ($1::jsonb ->> 'as_of')::timestamptz AND jobq.clock()),
+	format('schedule "%s" has a newer pause than the one you saw', $1::jsonb ->> 'name'))

@@ -36,7 +36,8 @@ WHERE $1::jsonb IS NOT NULL
 --- queues any
 SELECT q.queue, q.paused, q.ready, q.delayed, q.suspended, q.pending, q.active, q.dead,
 	extract(epoch FROM q.oldest_ready_age) AS oldest,
-	q.events, q.concurrency, q.group_concurrency, q.rate_limit, q.rate_interval, q.max_attempts,
+	q.events, q.concurrency, q.group_concurrency, q.rate_limit, q.rate_interval, q.rate_burst,
+	q.max_attempts,
 	extract(epoch FROM q.rate_interval) AS rate_seconds, extract(epoch FROM q.lease) AS lease,
 	extract(epoch FROM q.keep_completed) AS keep_completed,
 	extract(epoch FROM q.keep_dead) AS keep_dead, q.privileges, q.created_at,
@@ -116,7 +117,7 @@ ORDER BY p.ordinality
 -- filter matches nothing, because ignoring the filter would make a bulk action apply to every job.
 -- "in_line" selects the jobs that jobq.groups counts. Finished jobs come last, so it stops at them.
 SELECT CASE WHEN l.listed THEN j.job_id::text END AS id,
-	j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
+	j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at, j.round,
 	j.worker, j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(jobq._error_summary(j.last_error), 600) END AS error,
@@ -149,14 +150,19 @@ WHERE (l.listed OR j.next IS NOT NULL AND j.finished_at IS NULL)
 --- members any
 -- Like list_jobs, but for a job's children or batch members. Each call examines up to 10,000. For a
 -- member that has left the history or can't be read, only the columns from members() are set.
+-- members() still reports a dead member as dead once it has been deleted.
 WITH member AS MATERIALIZED (
-	SELECT m.job_id, m.name, m.state = 'waiting' AS unfinished, m.ordinality = 10000 AS at_limit,
-		CASE m.state WHEN 'waiting' THEN coalesce(jobq._live_state(m.job_id), 'unfinished')
+	SELECT m.job_id, m.name, m.state = 'waiting' AS unfinished,
+		m.ordinality = 10000 AND EXISTS (
+			SELECT FROM jobq.members(($1::jsonb ->> 'job_id')::bigint, m.job_id, 1)) AS at_limit,
+		CASE WHEN m.state = 'waiting' THEN coalesce(jobq._live_state(m.job_id), 'unfinished')
+			WHEN m.state = 'dead' AND m.finished_at IS NOT NULL
+				AND NOT EXISTS (SELECT FROM jobq.job(m.job_id)) THEN 'deleted'
 			ELSE m.state END AS state
 	FROM jobq.members(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'start_after')::bigint, 10000)
 		WITH ORDINALITY m
 ), page AS (
-	SELECT m.*, l.listed, row_number() OVER (ORDER BY m.job_id) AS n,
+	SELECT m.*, l.listed, row_number() OVER (ORDER BY m.job_id) AS n, count(*) OVER () AS total,
 		CASE WHEN $1::jsonb ? 'bulk' THEN 500 ELSE 50 END AS size
 	FROM member m, LATERAL (SELECT $1::jsonb ->> 'state'
 		IN ('all', m.state, CASE WHEN m.unfinished THEN 'unfinished' END)) l (listed)
@@ -167,7 +173,7 @@ SELECT CASE WHEN p.listed THEN p.job_id::text END AS id, p.name, p.state, j.queu
 	CASE WHEN s.shown THEN left(jobq._error_summary(j.last_error), 600) END AS error,
 	CASE WHEN s.shown THEN left(j.payload::text, 300) END AS payload,
 	jobq._is_retryable(p.job_id) AS retryable,
-	CASE WHEN p.at_limit OR p.n = p.size THEN p.job_id::text END AS next
+	CASE WHEN p.at_limit OR p.n = p.size AND p.total > p.n THEN p.job_id::text END AS next
 FROM (SELECT * FROM page p WHERE p.n <= p.size OFFSET 0) p
 	LEFT JOIN LATERAL jobq.job(p.job_id) j ON true,
 	(SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
@@ -201,7 +207,8 @@ SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, 
 	t.texts[1] AS payload, t.texts[2] AS headers, t.texts[3] AS result,
 	CASE WHEN p.shown THEN hashtext(j.payload::text) END AS payload_hash,
 	jobq._can_rerun(j.job_id) AND (p.shown OR j.payload IS NOT NULL) AS can_rerun,
-	CASE j.state WHEN 'dead' THEN EXISTS (SELECT FROM jobq._timeline(j.job_id) WHERE kind = 'step')
+	CASE j.state WHEN 'dead'
+		THEN EXISTS (SELECT FROM jobq._timeline(j.job_id) WHERE kind IN ('step', 'wait'))
 		ELSE EXISTS (SELECT FROM jobq.steps s WHERE s.job_id = j.job_id) END AS has_steps,
 	CASE WHEN p.shown THEN left(j.progress::text, 1000) END AS progress,
 	CASE WHEN p.shown AND c.role IS NOT NULL AND jsonb_typeof(j.progress) = 'string'
@@ -299,21 +306,22 @@ FROM (
 ORDER BY t.place
 
 --- children any
--- Summarize the first 10,000 children by name, state and queue. Only a sample from each state is
--- looked up with jobq.job(). members() still reports a dead member as dead once it has been deleted.
+-- Summarize the first 10,000 children by name, state and queue. We fetch the details of only a
+-- sample from each state. Deleted members are recognized as in the "members" statement.
 -- "ends" is a histogram of finish times, with about 100 buckets.
 WITH child AS MATERIALIZED (
-	SELECT m.job_id, m.name, m.state, extract(epoch FROM m.finished_at)::float8 AS finished_at,
-		row_number() OVER (PARTITION BY m.state ORDER BY m.job_id) AS n
-	FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) p, jobq.members(p.job_id, 0, 10000) m
+	SELECT m.job_id, m.name, s.state, extract(epoch FROM m.finished_at)::float8 AS finished_at,
+		row_number() OVER (PARTITION BY s.state ORDER BY m.job_id) AS n
+	FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) p, jobq.members(p.job_id, 0, 10000) m,
+		LATERAL (SELECT CASE WHEN m.state = 'dead' AND m.finished_at IS NOT NULL
+			AND NOT EXISTS (SELECT FROM jobq.job(m.job_id)) THEN 'deleted'
+			ELSE m.state END) s (state)
 ), known AS MATERIALIZED (
 	SELECT c.job_id, j.state, j.queue, j.enqueued_at, j.failures, j.last_error, j.outdated
 	FROM child c, jobq.job(c.job_id) j
 	WHERE c.n <= CASE WHEN c.state IN ('waiting', 'dead') THEN 150 ELSE 1 END
 ), part AS (
 	SELECT c.name, CASE WHEN c.state = 'waiting' THEN coalesce(k.state, c.state)
-		WHEN c.state = 'dead' AND c.n <= 150 AND c.finished_at IS NOT NULL AND k.job_id IS NULL
-			THEN 'deleted'
 		ELSE c.state END AS state,
 		k.queue, count(*) AS jobs, min(k.enqueued_at) AS enqueued_at,
 		max(c.finished_at) AS finished_at,
@@ -415,7 +423,7 @@ FROM (
 	CROSS JOIN LATERAL (
 		SELECT json_agg(r ORDER BY r.scheduled_at) AS runs
 		FROM (
-			SELECT r.scheduled_at, r.outcome, r.job_id::text AS id, r.job_state
+			SELECT r.scheduled_at, r.at, r.outcome, r.job_id::text AS id, r.job_state
 			FROM jobq.schedule_runs r
 			WHERE r.schedule = s.name AND r.outcome NOT IN ('paused', 'resumed')
 			ORDER BY r.scheduled_at DESC

@@ -805,6 +805,22 @@ FROM jobq_internal.queue q
 WHERE NOT EXISTS (SELECT FROM jobq_internal.job_group g
 	WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key);
 
+CREATE OR REPLACE VIEW jobq.groups WITH (security_barrier) AS
+SELECT u.queue, u.group_key, u.state,
+	(SELECT count(*) FROM jobq_internal.group_backlog n WHERE n.group_id = u.group_id)
+		+ u.leased_jobs AS jobs,
+	u.blocked_reason, u.head_job_id, u.wait_began_at, u.worker, u.wake_at, u.token,
+	u.lease_expires_at, u.priority, u.turn, u.weight, u.lease, u.rate_limit,
+	CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval, u.concurrency,
+	u.active,
+	(SELECT p.since FROM jobq_internal.pause p
+		WHERE p.queue_id = u.queue_id AND p.group_key = u.group_key) AS paused_at
+FROM jobq_internal.group_full u
+WHERE jobq_internal.may_read(u.queue_id);
+
+COMMENT ON COLUMN jobq.groups.paused_at IS
+'When the group was paused. NULL if it is not paused or the time is unknown.';
+
 CREATE OR REPLACE VIEW jobq.biggest_groups WITH (security_barrier) AS
 SELECT q.name AS queue, d.*
 FROM jobq_internal.queue q
@@ -840,7 +856,7 @@ FROM jobq_internal.queue q
 	CROSS JOIN LATERAL (
 		SELECT v.group_key, v.state, v.jobs, v.blocked_reason, v.head_job_id, v.wait_began_at,
 			v.worker, v.wake_at, v.token, v.lease_expires_at, v.priority, v.turn, v.weight, v.lease,
-			v.rate_limit, v.rate_interval, v.concurrency, v.active
+			v.rate_limit, v.rate_interval, v.concurrency, v.active, v.paused_at
 		FROM jobq.groups v
 		WHERE v.queue = q.name AND v.group_key = ANY (k.keys)
 		OFFSET 0
@@ -1186,6 +1202,19 @@ FROM k,
 WHERE k.n > 0;
 END;
 
+COMMENT ON VIEW jobq.failures IS
+'Lists failed attempts, one per row, including those of jobs that later succeeded. Timeouts and
+crashes count as failures, but an attempt that ends in the job''s cancellation does not. `name` and
+group_key are the job''s, and started_at and `worker` describe the attempt. A role with only the
+`enqueue` privilege sees the failures of its own jobs.
+
+A failure is retained as long as its job: for keep_completed after the job finishes, for keep_dead
+after it dies, or until you delete it. With `keep_completed => ''0''`, a job''s failures disappear
+as soon as it succeeds. continue_as_new() discards the failures of the round that it ends.
+
+A query reads only jobs that have failed. Filter by `queue` or job_id to read fewer; a filter on
+failed_at does not use an index.';
+
 COMMENT ON FUNCTION jobq._is_retryable IS
 'Internal: returns true if the job is waiting out the backoff after a failure, or if redrive() would
 retry it without its ID. Returns false if it is delayed for another reason, such as a snooze, or if
@@ -1480,8 +1509,8 @@ Arguments:
 - job_name, priority, expires_in, max_attempts, timeout, cost, headers, group_key: Job options, as
   for enqueue().
 
-Each job also receives the headers `schedule` and scheduled_at. Updating a schedule preserves its
-next run time unless `cron` or `timezone` changes.
+Each job also receives the headers `schedule` and scheduled_at (in UTC). Updating a schedule
+preserves its next run time unless `cron` or `timezone` changes.
 
 Errors: 22023 if the expression, time zone or a policy is invalid, a one-time schedule is in the
 past, or job_name is missing and the queue has an in-database handler with the schedule''s name;
@@ -1749,6 +1778,85 @@ NULL. Every query on this view checks all queues; to check one, pass it to probl
 Your application''s queues come first, by name. The queues of SQL commands follow, starting with
 those that are paused or have a problem.';
 
+CREATE OR REPLACE FUNCTION jobq._require_unchanged(request jsonb)
+	RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	of_queue text := request ->> 'queue';
+	of_group text := request ->> 'group_key';
+	subject text;
+	actual jsonb;
+	change text;
+BEGIN
+	IF request -> 'seen' IS NULL THEN
+		RETURN true;
+	ELSIF request ? 'job_id' THEN
+		subject := 'job ' || (request ->> 'job_id')::bigint;
+		SELECT jsonb_build_object('state', j.state, 'outdated', j.outdated, 'priority', j.priority,
+			'start_time', j.run_at, 'finished_at', j.finished_at, 'round', j.round,
+			'retrying', j.state = 'delayed' AND jobq._is_retryable(j.job_id),
+			'payload_hash', CASE current_setting('jobq_web.payloads', true)
+				WHEN 'shown' THEN hashtext(j.payload::text) END)
+		INTO actual
+		FROM jobq.job((request ->> 'job_id')::bigint) j;
+	ELSIF request ? 'group_key' THEN
+		-- A group with no jobs and no settings has no row.
+		subject := format('group "%s"', of_group);
+		SELECT jsonb_build_object('paused', coalesce(g.blocked_reason LIKE '%paused', false),
+			'blocking_job',
+			CASE WHEN g.blocked_reason LIKE 'dead job%' THEN g.head_job_id::text END,
+			'weight', g.weight, 'concurrency', g.concurrency, 'rate_limit', g.rate_limit,
+			'rate_interval', g.rate_interval)
+		INTO actual
+		FROM (SELECT) one
+			LEFT JOIN jobq.groups g ON g.queue = of_queue AND g.group_key = of_group;
+	ELSE
+		subject := format('queue "%s"', of_queue);
+		SELECT jsonb_build_object('paused', q.paused, 'concurrency', q.concurrency,
+			'group_concurrency', q.group_concurrency, 'rate_limit', q.rate_limit,
+			'rate_interval', q.rate_interval, 'rate_burst', q.rate_burst)
+		INTO actual
+		FROM jobq.queues q
+		WHERE q.queue = of_queue;
+	END IF;
+	PERFORM jobq._require(actual IS NOT NULL, subject || ' no longer exists');
+
+	SELECT CASE WHEN s.key = 'state' THEN 'is now ' || a.value
+		WHEN s.key = 'round' THEN 'is now in round ' || a.value
+		WHEN s.key = 'start_time' THEN 'now has a different start time'
+		WHEN s.key = 'payload_hash' THEN 'now has a different payload'
+		WHEN s.key = 'finished_at' THEN 'has been retried in the meantime'
+		WHEN s.key = 'blocking_job' THEN
+			coalesce('is now blocked by job ' || a.value, 'is no longer blocked')
+		WHEN a.value = 'true' THEN 'is now ' || s.key
+		WHEN a.value = 'false' THEN 'is no longer ' || s.key
+		ELSE 'now has a different ' || replace(s.key, '_', ' ') || ': '
+			|| coalesce(a.value, 'none') END
+	INTO change
+	FROM jsonb_each(request -> 'seen') s, LATERAL (SELECT actual ->> s.key) a (value)
+	WHERE s.value @> (actual -> s.key) IS NOT TRUE
+	ORDER BY s.key <> 'state', s.key <> 'round'
+	LIMIT 1;
+	RETURN jobq._require(NOT FOUND, subject || ' ' || change);
+END
+$$;
+
+CREATE FUNCTION jobq._has_run_since(job_id bigint, start_at timestamptz)
+	RETURNS boolean LANGUAGE sql STABLE
+RETURN EXISTS (
+	SELECT FROM jobq.job($1) j
+	WHERE CASE j.state WHEN 'dead' THEN j.finished_at
+		WHEN 'suspended' THEN (
+			SELECT max(t.started_at) FROM jobq._timeline(j.job_id) t WHERE t.kind <> 'signal')
+		ELSE (j.failures -> -1 ->> 'finished_at')::timestamptz END
+		BETWEEN start_at AND jobq.clock());
+CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq._has_run_since');
+
+COMMENT ON FUNCTION jobq._has_run_since IS
+'Internal: returns true if the job has failed, died, or run and suspended again since this time. A
+run that ends in a snooze or a new round leaves no such record, so to detect one, compare the job''s
+round and start time.';
+
 CREATE FUNCTION jobq._error_summary(error text)
 	RETURNS text LANGUAGE sql IMMUTABLE
 RETURN split_part(regexp_replace(ltrim(error, E' \r\n'),
@@ -1968,7 +2076,7 @@ call it last, and a superuser calls it after pg_upgrade.';
 DROP VIEW jobq_internal.unrunnable_job;
 GRANT EXECUTE ON ROUTINE jobq.schedule_sql, jobq.enqueue_sql TO PUBLIC;
 GRANT SELECT ON jobq.commands TO PUBLIC;
-GRANT EXECUTE ON ROUTINE jobq._error_summary TO PUBLIC;
+GRANT EXECUTE ON ROUTINE jobq._error_summary, jobq._has_run_since TO PUBLIC;
 
 DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;
 SELECT jobq_internal.compact_pg_depend();

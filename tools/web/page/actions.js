@@ -3,7 +3,7 @@
 import { hasPrivilege, isActionAvailable, requiredPrivileges, sendChange, session } from './api.js';
 import { ignoreRepeats } from './clicks.js';
 import { escapeInvisible, h } from './dom.js';
-import { formatList, pluralize } from './format.js';
+import { formatList, pluralize, serverTime } from './format.js';
 import { code, icon, reasonRow } from './components.js';
 
 const byId = (id) => document.getElementById(id);
@@ -11,16 +11,19 @@ const TOAST_MS = 15000; // how long a success toast stays visible
 let toastTimer = 0;
 let dialogsOpened = 0;
 
+// A dialog keeps sending what the user saw when it was opened, so a refusal would only be repeated.
+const REOPEN_DIALOG = 'To start from the current state, close this dialog and open it again.';
+
 // Explanations to show when a function returns 0, false or not_found.
-const JOBS_CHANGED = 'The jobs have changed state or are locked by another transaction.';
+const JOBS_CHANGED = 'The jobs have run or changed state, or another transaction has locked them.';
 const NO_EFFECT_REASONS = {
 	cancel: 'The jobs are no longer waiting or active.',
 	close_batch: 'The batch was already closed.',
-	delete_jobs: 'The jobs have changed state or no longer exist.',
+	delete_jobs: 'The jobs have run, changed state or been deleted.',
 	end_leases: 'The worker no longer holds the jobs, or a transaction has locked them.',
 	purge_queue: JOBS_CHANGED,
 	redrive:
-		'The jobs are no longer dead, are locked, or have unique keys that are already in use.',
+		'The jobs have been retried or cancelled, are locked, or have unique keys that are in use.',
 	run_now: `${JOBS_CHANGED} Rate limits and unique key conflicts can also keep a job waiting.`,
 	signal: 'The job has already finished.',
 	start_handlers: 'In-database handlers were already running.',
@@ -35,10 +38,17 @@ function isAllowed({ call, queue }) {
 	);
 }
 
+// Parses a call's JSON arguments. Job IDs can be too large for a number, so they become strings.
+const parseArguments = (text) =>
+	JSON.parse(
+		text.replace(/"(?:[^"\\]|\\.)*"|(\d+)/g, (part, digits) => (digits ? `"${digits}"` : part)),
+	);
+
 // Returns a button for an action, or null if the action is unavailable. An action's properties are:
 //
 // - call, values: the function to call and its arguments, as an object or JSON text. An action on
-//   one job or group puts what the user saw in values.seen, for jobq._require_unchanged()
+//   one job or group puts what the user saw in values.seen, for jobq._require_unchanged(). We add
+//   as_of, the time of the data on the screen, so that the server can tell what has happened since
 // - queue: the affected queue
 // - done: the success message, or a function that builds it from the result
 // - style: primary, danger or plain
@@ -58,13 +68,20 @@ export function actionButton(label, action) {
 	const variant = action.values?.head ?? action.values?.keep_steps ?? action.inputs?.[0].name;
 	const key = [action.call.replace(/^resume/, 'pause'), variant].join(' ');
 	const words = label + (action.style === 'danger' ? '…' : '');
+	const dated = ({ values, ...rest }) => ({
+		...rest,
+		values: {
+			as_of: serverTime,
+			...(typeof values === 'string' ? parseArguments(values) : values),
+		},
+	});
 	return h(
 		'button',
 		{
 			type: 'button',
 			class: `button ${action.style ?? ''}`,
 			'data-key': key,
-			onAction: { ...action, label },
+			onAction: { ...dated(action), label, alternatives: action.alternatives?.map(dated) },
 			'aria-disabled': isAllowed(action) ? null : 'true',
 			title: action.iconOnly ? escapeInvisible(label) : null,
 		},
@@ -208,20 +225,20 @@ const editedFields = () =>
 
 // Sends a confirmed action to the server, with any edited fields, and reports the result.
 async function runAction(action, edited) {
-	const values = edited ? { ...action.values, ...edited } : action.values;
 	const isEdit = action.inputs?.some((field) => 'value' in field);
 	if (isEdit && Object.keys(edited).length === 0) return;
-	reportResult(action, await sendChange(action.call, values));
+	reportResult(action, await sendChange(action.call, { ...action.values, ...edited }));
 }
 
 // Shows a call's result in a toast, with an error if it had no effect or skipped any jobs.
 function reportResult({ label, call, values, done }, result) {
 	const why = NO_EFFECT_REASONS[call];
-	if (why && [0, false, 'not_found'].includes(result)) {
+	const effect = result?.jobs ?? result;
+	if (why && [0, false, 'not_found'].includes(effect)) {
 		showToast('', `${label}: Nothing was changed. ${why}`);
 		return;
 	}
-	const skipped = values?.job_ids?.length - result;
+	const skipped = values.job_ids?.length - effect;
 	showToast(
 		typeof done === 'function' ? done(result) : done,
 		skipped > 0 ? `${label}: Skipped ${pluralize(skipped, 'job')}. ${why}` : '',
@@ -254,7 +271,10 @@ async function confirmAndRun(action) {
 			await runAction(chosen, action.inputs && editedFields());
 		} catch (error) {
 			if (action.inputs && isOpen()) {
-				byId('refusal').textContent = escapeInvisible(describeError(error, chosen));
+				const advice = error.code === '55000' ? ` ${REOPEN_DIALOG}` : '';
+				byId('refusal').textContent = escapeInvisible(
+					describeError(error, chosen) + advice,
+				);
 				continue;
 			}
 			showToast('', describeError(error, chosen));

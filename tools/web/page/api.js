@@ -142,11 +142,7 @@ export async function sendChange(name, values) {
 	responseCache.clear();
 	try {
 		const key = `${Date.now()} ${Math.random()}`;
-		return (
-			await post(name, typeof values === 'string' ? values : JSON.stringify(values), {
-				'Idempotency-Key': key,
-			})
-		).result;
+		return (await post(name, JSON.stringify(values), { 'Idempotency-Key': key })).result;
 	} catch (error) {
 		if (error.status === 0) error.message += ' The change may or may not have been applied.';
 		throw error;

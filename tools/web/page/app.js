@@ -71,7 +71,6 @@ function currentRoute() {
 async function load(screen, params) {
 	const opened = screen === queue ? { queue: params[0] } : {};
 	const queues = await fetchRows('queues', opened);
-	setServerTime(queues.rows[0]?.clock);
 	// Check the screen's requiredAccess against the selected queue, or all queues if none is
 	// selected.
 	const filters = parseQuery(params[0] || params[1]); // params[0] is empty for the schedule list
@@ -120,6 +119,7 @@ function drawMenu(name) {
 function draw() {
 	const { screen, params } = currentRoute();
 	if (screenData?.address !== location.hash) return;
+	setServerTime(screenData.at);
 	const notice = noAccessPanel(screen.title.toLowerCase(), screenData.hidden);
 	if (screenData.forbidden) {
 		renderScreen(

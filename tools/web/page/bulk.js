@@ -2,9 +2,12 @@
 //
 // The page first collects the IDs, then asks for confirmation with the exact count, and then sends
 // them in batches. Jobs that arrive later are therefore left alone, and a retried job that fails
-// again is not retried twice. The server rechecks each job's state when its batch arrives, but no
-// other filter. If there are any, we search again after the confirmation, and drop the jobs that
-// stopped matching while the dialog was open.
+// again is not retried twice. When a batch arrives, the server rechecks each job's state, and that
+// it hasn't run since we collected the IDs. If there are other filters, we search again after the
+// confirmation, and drop the jobs that stopped matching while the dialog was open.
+//
+// Cancelling is the exception. It applies to every confirmed job that is still unfinished, because
+// a job that keeps running could otherwise never be cancelled.
 
 import {
 	actionButton,
@@ -15,7 +18,7 @@ import {
 } from './actions.js';
 import { fetchRows, hasPrivilege, sendChange } from './api.js';
 import { escapeInvisible } from './dom.js';
-import { CONFIRMATION_TEXT } from './fixes.js';
+import { cancelledMessage, CONFIRMATION_TEXT } from './fixes.js';
 import { formatNumber, pluralize, sum } from './format.js';
 
 const BATCH_SIZE = 500;
@@ -38,7 +41,7 @@ const OPERATIONS = {
 	retry: {
 		call: 'retry_jobs',
 		verb: 'Retry',
-		past: 'Retried',
+		done: ({ jobs }) => `Retried ${pluralize(jobs, 'job')}.`,
 		icon: 'retry',
 		states: ['dead', 'delayed'],
 		order: oldestFirst,
@@ -50,7 +53,7 @@ const OPERATIONS = {
 	cancel: {
 		call: 'cancel',
 		verb: 'Cancel',
-		past: 'Cancelled',
+		done: cancelledMessage,
 		icon: 'cancelled',
 		style: 'danger',
 		order: dependentsFirst,
@@ -61,7 +64,7 @@ const OPERATIONS = {
 	delete: {
 		call: 'delete_jobs',
 		verb: 'Delete',
-		past: 'Deleted',
+		done: ({ jobs }) => `Deleted ${pluralize(jobs, 'job')}.`,
 		icon: 'trash',
 		style: 'danger',
 		order: dependentsFirst,
@@ -110,14 +113,16 @@ function countDistinct(values) {
 	return [...counts];
 }
 
-// Returns the IDs to change, in order, with tallies of their states and of the reasons for skipping
-// the other jobs. Returns null if the user closes the dialog.
+// Returns the IDs to change, in order, with the server's time when the search began, and tallies of
+// their states and of the reasons for skipping the other jobs. Returns null if the user closes the
+// dialog.
 async function collectJobs(operation, selection, isOpen) {
 	const jobs = new Map();
 	byId('progress').removeAttribute('value');
 	byId('progress').hidden = false;
 	byId('yes').disabled = true;
 	showText('Finding the matching jobs…');
+	const as_of = (await fetchRows('queues')).rows[0]?.clock;
 	for await (const page of selection.pages()) {
 		if (!isOpen()) return null;
 		for (const job of page)
@@ -126,6 +131,7 @@ async function collectJobs(operation, selection, isOpen) {
 	}
 	const chosen = [...jobs.values()].filter((job) => !job.reason).sort(operation.order);
 	return {
+		as_of,
 		ids: chosen.map((job) => job.id),
 		states: countDistinct(chosen.map((job) => job.state)),
 		skips: countDistinct([...jobs.values()].map((job) => job.reason).filter(Boolean)),
@@ -151,10 +157,12 @@ function confirmOperation(operation, selection, { ids, states, skips }) {
 	return waitForConfirmation();
 }
 
-// Returns how many jobs were changed, or null if a lock conflict rolled the batch back.
+// Returns how many jobs were changed, and how many of those are active and were only asked to stop.
+// Returns null if a lock conflict rolled the batch back.
 async function sendBatch(operation, values) {
 	try {
-		return await sendChange(operation.call, values);
+		const result = await sendChange(operation.call, values);
+		return operation === OPERATIONS.cancel ? result : { jobs: result, active: 0 };
 	} catch (error) {
 		if (LOCK_ERRORS.includes(error.code)) return null;
 		throw error;
@@ -164,11 +172,11 @@ async function sendBatch(operation, values) {
 // Sends batches until done, stopped by the user or interrupted by an error, and reports the result.
 // After a lock conflict, the batch size shrinks to isolate the locked job, which is then skipped.
 // `stale` is the number of confirmed jobs that were dropped because they no longer match.
-async function applyInBatches(operation, selection, { ids, skips }, stale, isOpen) {
+async function applyInBatches(operation, selection, { ids, as_of, skips }, stale, isOpen) {
 	const states = applicableStates(operation, selection);
 	let size = BATCH_SIZE;
 	let sent = 0;
-	let changed = 0;
+	const changed = { jobs: 0, active: 0 };
 	let failure = '';
 	Object.assign(byId('progress'), { hidden: false, max: ids.length });
 	try {
@@ -176,25 +184,26 @@ async function applyInBatches(operation, selection, { ids, skips }, stale, isOpe
 			const job_ids = ids.slice(sent, sent + size);
 			byId('progress').value = sent;
 			showText(`${formatNumber(sent)} of ${pluralize(ids.length, 'job')} processed.`);
-			const result = await sendBatch(operation, { job_ids, states });
+			const result = await sendBatch(operation, { job_ids, states, as_of });
 			if (result === null && job_ids.length > 1) {
 				size = Math.ceil(job_ids.length / 8);
 				continue;
 			}
 			if (result !== null) size = Math.min(2 * size, BATCH_SIZE);
-			changed += result ?? 0;
+			changed.jobs += result?.jobs ?? 0;
+			changed.active += result?.active ?? 0;
 			sent += job_ids.length;
 		}
 	} catch (error) {
 		failure = describeError(error, { call: operation.call, label: operation.verb });
 	}
-	const missed = stale + sent - changed;
+	const missed = stale + sent - changed.jobs;
 	const skipped = sum(skips, ([, n]) => n) + missed;
 	const outcome = [
-		`${operation.past} ${pluralize(changed, 'job')}.`,
+		operation.done(changed),
 		skipped > 0 && `Skipped ${pluralize(skipped, 'job')}.`,
 		missed > 0 &&
-			`Of those, ${formatNumber(missed)} changed state in the meantime ` +
+			`Of those, ${formatNumber(missed)} ran or changed state in the meantime, ` +
 				`or hit a lock or key conflict.`,
 		sent < ids.length && `Stopped with ${pluralize(ids.length - sent, 'job')} left.`,
 	];
@@ -212,9 +221,8 @@ async function perform(operation, selection) {
 		if (!found || !(await confirmOperation(operation, selection, found))) return false;
 		byId('no').textContent = 'Stop';
 		byId('no').focus();
-		const current = selection.stateOnly
-			? found
-			: await collectJobs(operation, selection, isOpen);
+		const searchAgain = !selection.stateOnly && operation !== OPERATIONS.cancel;
+		const current = searchAgain ? await collectJobs(operation, selection, isOpen) : found;
 		if (!current) return false;
 		const confirmed = new Set(found.ids);
 		const ids = current.ids.filter((id) => confirmed.has(id));

@@ -283,3 +283,7 @@ export function sparkline(label, tone, values, format = formatNumber) {
 				],
 	);
 }
+
+// A caveat for screens that count failures from the jobs' own records.
+export const EARLIER_ROUNDS =
+	'When a workflow continues as new, the failures of its earlier rounds are not kept.';

@@ -31,6 +31,7 @@ import {
 	actionColumn,
 	code,
 	colored,
+	EARLIER_ROUNDS,
 	emptyState,
 	faint,
 	field,
@@ -360,6 +361,7 @@ function groupPanel(scan, values) {
 			'Errors that differ only in numbers and addresses are grouped, ',
 			'and the latest is shown. Click an error or a worker to filter by it.',
 			groups.length > MAX_GROUPS && ` Only the ${MAX_GROUPS} largest groups are listed.`,
+			` ${EARLIER_ROUNDS}`,
 		),
 	);
 }
@@ -427,7 +429,11 @@ export default {
 			scan && notices(data),
 			scan?.attempts > 0
 				? [failureChart(data, values), groupPanel(scan, values), latestPanel(scan)]
-				: h('section', { class: 'panel' }, emptyState('search', emptyText(scan))),
+				: h(
+						'section',
+						{ class: 'panel' },
+						emptyState('search', emptyText(scan), scan && EARLIER_ROUNDS),
+					),
 		];
 	},
 };

@@ -8,6 +8,17 @@ import { code } from './components.js';
 
 export const retriedMessage = (n) => `Requeued ${pluralize(n, 'job')}.`;
 
+// Reports the result of the "cancel" statement. An active job may still complete.
+export const cancelledMessage = ({ jobs, active }) =>
+	[
+		(jobs > active || jobs === 0) && `Cancelled ${pluralize(jobs - active, 'job')}.`,
+		active > 0 &&
+			`Cancellation requested for ${pluralize(active, 'active job')}, ` +
+				'which may still complete.',
+	]
+		.filter(Boolean)
+		.join(' ');
+
 export const enqueuedMessage = (id) => `Enqueued job ${id}.`;
 
 // Extracts the job IDs, as strings, from a call's JSON arguments.
@@ -36,16 +47,21 @@ export const runScheduleOptions = (name) => ({
 	about: 'This enqueues an extra job that can start immediately. The schedule is unchanged.',
 	done: enqueuedMessage,
 });
-export const scheduleResumedMessage = (name) => (next) =>
-	next ? `Resumed schedule ${name}.` : `Resumed schedule ${name}, but it has no future runs.`;
+export const scheduleResumedMessage = (name) => (isDue) =>
+	isDue === null
+		? `Resumed schedule ${name}, but it has no future runs.`
+		: `Resumed schedule ${name}.${isDue ? ' Its time has passed, so it runs now.' : ''}`;
 
-// Options for running one job now. `state` is the state or states that it must still be in.
-export const runNowOptions = (job_id, state) => ({
+// What must still be true to run a job that was shown as waiting for a retry.
+export const SEEN_RETRYING = { state: 'delayed', retrying: true };
+
+// Options for running one job now. `seen` is what must not have changed, including its state.
+export const runNowOptions = (job_id, seen) => ({
 	call: 'run_job_now',
-	values: { job_id, seen: { state } },
+	values: { job_id, seen },
 	prompt: `Run job ${job_id} now?`,
 	about:
-		state === 'delayed'
+		seen.state === 'delayed'
 			? 'It will stop waiting for its start time.'
 			: 'It will stop waiting for other jobs, and its batch, if it has one, will be ' +
 				'closed. This cannot be undone.',
@@ -117,7 +133,7 @@ function runNowButton({ kind, queue, fix_arguments: values }, style) {
 		ids.length === 1
 			? runNowOptions(
 					ids[0],
-					kind === 'group_retrying' ? 'delayed' : ['pending', 'suspended'],
+					kind === 'group_retrying' ? SEEN_RETRYING : { state: ['pending', 'suspended'] },
 				)
 			: {
 					call: 'run_now',

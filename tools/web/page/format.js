@@ -105,7 +105,8 @@ const formatDate = (time) => dayFormat.format(new Date(time));
 
 export const timeOfDay = (time) => timeFormat.format(new Date(time));
 
-let serverTime = null;
+// The server's time when the data on the screen was loaded.
+export let serverTime = null;
 
 // Records the server's time, so that "today" is based on the same clock as the displayed ages.
 export function setServerTime(time) {

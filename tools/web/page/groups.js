@@ -4,7 +4,13 @@ import { actionButton } from './actions.js';
 import { groupJobs, parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
 import { fetchCached, fetchRows } from './api.js';
 import { h } from './dom.js';
-import { fixButton, groupResumedMessage, runNowOptions, skipButton } from './fixes.js';
+import {
+	fixButton,
+	groupResumedMessage,
+	runNowOptions,
+	SEEN_RETRYING,
+	skipButton,
+} from './fixes.js';
 import {
 	epochSeconds,
 	formatAge,
@@ -176,7 +182,7 @@ function groupButtons(g) {
 			skipButton(blocked, 'plain'),
 		],
 		g.retrying &&
-			actionButton('Run now', { ...action, ...runNowOptions(g.head_job_id, 'delayed') }),
+			actionButton('Run now', { ...action, ...runNowOptions(g.head_job_id, SEEN_RETRYING) }),
 		paused &&
 			actionButton('Resume', {
 				...action,

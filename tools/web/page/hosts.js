@@ -85,8 +85,11 @@ export function drainButton(name, rows, style, label = (verb) => verb) {
 		about:
 			`${formatList(working, 4)} will finish any active jobs, ` +
 			'but will not claim new ones until resumed or restarted.',
-		done: (groups) =>
-			`${name} is no longer accepting new jobs.` +
+		done: ({ groups, gone }) =>
+			(gone
+				? `Requested the drain, but found no running worker named ${formatList(gone)}. ` +
+					'Any replacement is still accepting jobs.'
+				: `${name} is no longer accepting new jobs.`) +
 			(groups > 0 ? ` It will gradually release ${pluralize(groups, 'group')}.` : ''),
 	});
 }

@@ -5,7 +5,7 @@ import { hasPrivilege, runsCommands, session } from './api.js';
 import { countUnfinishedChildren, hasMoreChildren } from './children.js';
 import { buttonGroup } from './components.js';
 import { cancelOptions, CONFIRMATION_TEXT, enqueuedMessage, runNowOptions } from './fixes.js';
-import { formatNumber, formatTimestamp, pluralize } from './format.js';
+import { formatNumber, formatTimestamp, pluralize, zone } from './format.js';
 import { STARTABLE, WAITING } from './jobs.js';
 
 const openNewJob = (id) => {
@@ -30,6 +30,9 @@ export const seenFinished = ({ state, finished_at, payload_hash }) => ({
 	finished_at,
 	payload_hash,
 });
+
+// Like seenFinished(), but for a waiting job, which can run and be delayed again.
+const seenWaiting = ({ state, round, run_at }) => ({ state, round, start_time: run_at });
 
 // Warns that a new run would overlap with the previous run's children.
 function unfinishedChildrenWarning(children) {
@@ -66,8 +69,11 @@ function startOverOptions(job, children) {
 		style: 'danger',
 		prompt: outdated ? `Job ${id} is outdated. Run it again anyway?` : `Run job ${id} again?`,
 		about: [
-			'The job will start over and repeat every step, including completed steps and ' +
-				'child calls. Its saved results and the signals it has consumed are discarded.',
+			job.round > 1
+				? `The job will start round ${formatNumber(job.round)}`
+				: 'The job will start',
+			' over and repeat every step, including completed steps and child calls. Its saved ' +
+				'results and the signals it has consumed are discarded.',
 			unfinishedChildrenWarning(children),
 		],
 	};
@@ -82,7 +88,10 @@ function rerunButton(job, children) {
 		done: openNewJob,
 		prompt: `Run job ${job.id} again?`,
 		about: [
-			'This enqueues a copy of the job, which starts from the beginning.',
+			'This enqueues a copy of the job, which starts from ',
+			job.round > 1
+				? `the payload of round ${formatNumber(job.round)}, not the original one.`
+				: 'the beginning.',
 			unfinishedChildrenWarning(children),
 		],
 		inputs:
@@ -92,10 +101,11 @@ function rerunButton(job, children) {
 	});
 }
 
-function rescheduleButton({ id, queue, state, priority, run_at, group_key }, at) {
+function rescheduleButton(job, at) {
+	const { id, queue, state, priority, run_at, group_key } = job;
 	return actionButton('Reschedule', {
 		call: 'alter_job',
-		values: { job_id: id, seen: { state, priority, start_time: run_at } },
+		values: { job_id: id, zone, seen: { ...seenWaiting(job), priority } },
 		queue,
 		prompt: `Reschedule job ${id}`,
 		about:
@@ -107,6 +117,7 @@ function rescheduleButton({ id, queue, state, priority, run_at, group_key }, at)
 		inputs: [
 			state !== 'suspended' && {
 				label: 'Not before',
+				hint: `in ${zone}, unless you name another zone`,
 				name: 'run_at',
 				value: formatTimestamp(run_at ?? at),
 			},
@@ -123,7 +134,8 @@ function rescheduleButton({ id, queue, state, priority, run_at, group_key }, at)
 
 function editPayloadButton(job, children) {
 	const isDead = job.state === 'dead';
-	const seen = isDead ? seenFinished(job) : { state: WAITING, payload_hash: job.payload_hash };
+	const { round, payload_hash } = job;
+	const seen = isDead ? seenFinished(job) : { state: WAITING, round, payload_hash };
 	return actionButton('Edit payload', {
 		call: 'alter_job',
 		values: { job_id: job.id, seen },
@@ -132,8 +144,8 @@ function editPayloadButton(job, children) {
 		about: [
 			'Saving overwrites the current payload.',
 			job.has_steps &&
-				' Steps and child calls that the job has saved keep their results from the old ' +
-					'payload, and will not run again.',
+				' Steps, child calls and waits that the job has saved keep their results from ' +
+					'the old payload, and will not run again.',
 			job.has_steps && isDead && ' To repeat them, choose “Save and run again”.',
 		],
 		confirmLabel: 'Save',
@@ -195,7 +207,11 @@ export function jobButtons(job, { at, reasons, children }) {
 			actionButton('Run again', { ...startOverOptions(job, children), icon: 'retry' }),
 		job.can_rerun && maySteer && rerunButton(job, children),
 		STARTABLE.includes(state) &&
-			actionButton('Run now', { ...runNowOptions(id, state), queue, icon: 'play' }),
+			actionButton('Run now', {
+				...runNowOptions(id, seenWaiting(job)),
+				queue,
+				icon: 'play',
+			}),
 		isWaiting && rescheduleButton(job, at),
 		session.payloads && maySteer && (isWaiting || isDead) && editPayloadButton(job, children),
 		isWaiting || state === 'active' ? cancelButton(job, children) : deleteButton(job),

@@ -2,7 +2,7 @@
 
 import { copyButton } from './actions.js';
 import { queueUrl } from './urls.js';
-import { fetchIfAllowed, fetchRows, runsCommands, session } from './api.js';
+import { fetchIfAllowed, fetchRows, hasPrivilege, runsCommands, session } from './api.js';
 import { childPanel, childrenToRetry } from './children.js';
 import { commandPanel, commandScheduleLink } from './commands.js';
 import { h } from './dom.js';
@@ -102,6 +102,10 @@ function explanationRows(job, { reasons, children }) {
 	const facts = rest.filter(
 		(r) => !fixes.includes(r) && !(targetsThisJob(r) && r.kind === 'dead'),
 	);
+	// The server's advice names SQL functions, which the role may not be allowed to call.
+	const stuckAdvice = hasPrivilege(job.queue, 'manage')
+		? 'You can run this job anyway, or cancel it if it is no longer needed.'
+		: `Someone who manages ${job.queue} can run this job anyway, or cancel it.`;
 	return [
 		first &&
 			reasonRow(
@@ -112,7 +116,7 @@ function explanationRows(job, { reasons, children }) {
 		fixes.map((r, i) =>
 			reasonRow(
 				'warning',
-				renderMessage(r.message),
+				r.kind === 'stuck' ? stuckAdvice : renderMessage(r.message),
 				fixCommand(r),
 				buttonGroup(
 					fixButton(target(r), i === 0 ? style : ''),

@@ -5,7 +5,7 @@ import { queueUrl, screenUrl } from './urls.js';
 import { fetchRows, isActionAvailable, session } from './api.js';
 import { bulkButtons, matchingJobs } from './bulk.js';
 import { h } from './dom.js';
-import { CONFIRMATION_TEXT, promotedMessage, retriedMessage } from './fixes.js';
+import { cancelledMessage, CONFIRMATION_TEXT, promotedMessage, retriedMessage } from './fixes.js';
 import {
 	capitalize,
 	epochSeconds,
@@ -44,7 +44,10 @@ const BLOCKED_STATES = ['pending', 'suspended'];
 const COUNT_LIMIT = 100;
 // The most jobs to purge at once. The statement would be rolled back if it took five seconds.
 const MAX_PURGED = 250000;
-const selectedIds = new Set();
+// Maps the ID of each selected job to its time of death when it was selected, or to null.
+const selectedIds = new Map();
+
+const diedAt = (job) => (job.state === 'dead' ? job.finished_at : null);
 
 // The [heading, cell renderer] for the time column on each state's tab.
 const TIME_COLUMNS = {
@@ -139,12 +142,17 @@ function describeWait({ signals, jobs, dead, first_job, open }) {
 	return orDash(parts.length > 0 && parts.map((part, i) => [i > 0 && ' and ', part]));
 }
 
-function checkbox(label, ids) {
+function checkbox(label, jobs) {
 	return h('input', {
 		type: 'checkbox',
 		'aria-label': label,
-		checked: ids.every((id) => selectedIds.has(id)),
-		onAction: (box) => ids.forEach((id) => selectedIds[box.checked ? 'add' : 'delete'](id)),
+		checked: jobs.every((job) => selectedIds.has(job.id)),
+		onAction: (box) => {
+			for (const job of jobs) {
+				if (box.checked) selectedIds.set(job.id, diedAt(job));
+				else selectedIds.delete(job.id);
+			}
+		},
 	});
 }
 
@@ -155,28 +163,32 @@ function selectedButtons(queue, found) {
 			.filter((job) => selectedIds.has(job.id) && states.includes(job.state))
 			.filter((job) => method !== 'redrive' || !job.outdated);
 		const job_ids = jobs.map((job) => job.id);
+		const delayed = jobs
+			.filter((job) => method === 'run_now' && job.state === 'delayed')
+			.map((job) => [job.id, [job.round, job.run_at]]);
 		const suffix = method === 'run_now' ? ' now' : '';
 		const label = `${verb} ${pluralize(job_ids.length, 'job')}${suffix}`;
 		return (
 			job_ids.length > 0 &&
 			actionButton(label, {
 				call: method,
-				values: { queue, job_ids, states: [...new Set(jobs.map((job) => job.state))] },
+				values: {
+					queue,
+					job_ids,
+					states: [...new Set(jobs.map((job) => job.state))],
+					delayed: Object.fromEntries(delayed),
+				},
 				queue,
 				prompt: more.about && `${label}?`,
 				...more,
-				done: (n) => {
+				done: (result) => {
 					selectedIds.clear();
-					return done(n);
+					return done(result);
 				},
 			})
 		);
 	};
 	const danger = { style: 'danger', cancelLabel: 'Keep them' };
-	const active = found.some((job) => selectedIds.has(job.id) && job.state === 'active');
-	const cancelled = (n) =>
-		`Cancelled ${pluralize(n, 'job')}.` +
-		(active ? ' Active jobs run until their handlers stop.' : '');
 	const deleted = (n) => `Deleted ${pluralize(n, 'job')}.`;
 	return h(
 		'div',
@@ -190,7 +202,7 @@ function selectedButtons(queue, found) {
 			icon: 'play',
 			about: CONFIRMATION_TEXT.run_now,
 		}),
-		makeButton('cancel', [...WAITING, 'active'], 'Cancel', cancelled, {
+		makeButton('cancel', [...WAITING, 'active'], 'Cancel', cancelledMessage, {
 			...danger,
 			icon: 'cancelled',
 			about: CONFIRMATION_TEXT.cancel,
@@ -285,12 +297,9 @@ export function jobTable(jobs, state, at, queue) {
 		[
 			queue &&
 				isActionAvailable('cancel', queue) && {
-					head: checkbox(
-						'Select all on this page',
-						jobs.map((job) => job.id),
-					),
+					head: checkbox('Select all on this page', jobs),
 					class: 'tight',
-					cell: (job) => checkbox(`Select job ${job.id}`, [job.id]),
+					cell: (job) => checkbox(`Select job ${job.id}`, [job]),
 				},
 			{
 				head: 'Job',
@@ -418,8 +427,10 @@ function footer(q, state, values, { at, jobs }) {
 // Renders the job list for queue `q`. `values` holds the filters and the page cursor.
 export function jobList(q, state, values, data) {
 	const found = data.jobs.filter((job) => job.id);
-	for (const id of selectedIds) {
-		if (!found.some((job) => job.id === id)) selectedIds.delete(id);
+	// Deselect the jobs that have left the page, even if they have since died and come back.
+	for (const [id, died] of selectedIds) {
+		if (!found.some((job) => job.id === id && (diedAt(job) ?? died) === died))
+			selectedIds.delete(id);
 	}
 	// Preserve the filters when switching tabs, except for those that are specific to one state.
 	const kept = { ...values, start_after: '', error_kind: '', except_errors: '', in_line: '' };
@@ -430,7 +441,8 @@ export function jobList(q, state, values, data) {
 	const emptyText =
 		data.jobs.length > 0
 			? 'No matches in the jobs searched so far.'
-			: `No ${state === 'all' ? '' : `${state} `}jobs${filtered ? ' match' : ''}.`;
+			: `No ${values.start_after ? 'more ' : ''}${state === 'all' ? '' : `${state} `}jobs` +
+				`${filtered ? ' match' : ''}.`;
 	const allStatesLink =
 		filtered &&
 		state !== 'all' &&

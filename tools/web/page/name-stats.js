@@ -17,6 +17,7 @@ import {
 import {
 	badge,
 	colored,
+	EARLIER_ROUNDS,
 	emptyState,
 	faint,
 	jobName,
@@ -178,7 +179,7 @@ export function namePanel(names, queues) {
 				: emptyState(
 						'ready',
 						'No completed or failed jobs found in this period.',
-						...notes,
+						[...notes, EARLIER_ROUNDS].join(' '),
 					),
 	);
 }

@@ -52,7 +52,8 @@ import { problemButton, problemDetail, problemTitle } from './problems.js';
 
 // Returns a Pause or Resume button. The icon-only variant, used in tables, skips the dialog.
 export function pauseButton({ queue, paused }, iconOnly) {
-	const action = { values: { queue }, queue, iconOnly, style: iconOnly && 'plain' };
+	const values = { queue, seen: { paused } };
+	const action = { values, queue, iconOnly, style: iconOnly && 'plain' };
 	if (paused) {
 		return actionButton(iconOnly ? `Resume ${queue}` : 'Resume', {
 			...action,
@@ -64,7 +65,6 @@ export function pauseButton({ queue, paused }, iconOnly) {
 	return actionButton(iconOnly ? `Pause ${queue}` : 'Pause', {
 		...action,
 		call: 'pause_queue',
-		values: { queue, seen: { paused: false } },
 		icon: 'pause',
 		done: `${queue} is paused. Its active jobs will finish.`,
 		...(!iconOnly && {
@@ -118,17 +118,20 @@ export const rateInputs = ({ rate_limit, rate_interval }) => [
 ];
 
 function limitsButton(q) {
-	const { concurrency, group_concurrency, rate_limit, rate_interval } = q;
+	const { concurrency, group_concurrency, rate_limit, rate_interval, rate_burst } = q;
 	return actionButton('Edit limits', {
 		call: 'alter_queue',
 		values: {
 			queue: q.queue,
-			seen: { concurrency, group_concurrency, rate_limit, rate_interval },
+			seen: { concurrency, group_concurrency, rate_limit, rate_interval, rate_burst },
 		},
 		queue: q.queue,
 		confirmLabel: 'Save',
 		prompt: `Edit limits for ${q.queue}`,
-		about: 'Leave a field empty for no limit.',
+		about: [
+			'Leave a field empty for no limit.',
+			rate_burst && ` Removing the rate limit also removes its burst of ${rate_burst}.`,
+		],
 		done: `Updated the limits for ${q.queue}.`,
 		inputs: [
 			{
@@ -139,6 +142,14 @@ function limitsButton(q) {
 				min: 1,
 			},
 			...rateInputs(q),
+			{
+				label: 'Burst',
+				hint: 'jobs that can start at once after an idle period; empty for even spacing',
+				name: 'rate_burst',
+				value: rate_burst,
+				type: 'number',
+				min: 1,
+			},
 			...(q.group_concurrency
 				? [
 						{

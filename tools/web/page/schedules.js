@@ -105,14 +105,27 @@ function nextRunCell(s, at) {
 	);
 }
 
+// Converts an offset such as UTC+3 to the form that browsers know, +03:00.
+const browserZoneName = (timezone) =>
+	timezone.replace(
+		/^(?:UTC|GMT)?([+-])(\d\d?):?(\d\d)?$/i,
+		(_, sign, hours, minutes = '00') => `${sign}${hours.padStart(2, '0')}:${minutes}`,
+	);
+
 // Formats the next run in the schedule's time zone, or in the viewer's if the browser lacks it.
 function nextRunTime({ next_run_at, timezone }) {
 	try {
-		const time = new Date(next_run_at).toLocaleString('sv-SE', { timeZone: timezone });
-		return `${time} ${timezone}`;
+		const timeZone = browserZoneName(timezone);
+		return `${new Date(next_run_at).toLocaleString('sv-SE', { timeZone })} ${timezone}`;
 	} catch {
-		return formatTimestamp(next_run_at);
+		return `${formatTimestamp(next_run_at)} (scheduled in ${timezone})`;
 	}
+}
+
+// Returns when the last run was enqueued, which can be long after it was due.
+function lastRunTime({ runs }, at) {
+	const run = runs?.at(-1);
+	return run && relativeTime(run.id ? run.at : run.scheduled_at, at);
 }
 
 function timingPanel(s) {
@@ -140,16 +153,13 @@ function scheduleTable(schedules, at) {
 				head: 'Last run',
 				cell: (s) =>
 					s.runs
-						? [
-								runBadge(s.runs.at(-1)),
-								mobileOnly(relativeTime(s.runs.at(-1).scheduled_at, at)),
-							]
+						? [runBadge(s.runs.at(-1)), mobileOnly(lastRunTime(s, at))]
 						: faint('none yet'),
 			},
 			{
 				head: 'When',
 				class: 'wide',
-				cell: (s) => orDash(relativeTime(s.runs?.at(-1).scheduled_at, at)),
+				cell: (s) => orDash(lastRunTime(s, at)),
 			},
 			schedules.some((s) => s.error) && {
 				head: 'Error',

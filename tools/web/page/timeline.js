@@ -199,7 +199,7 @@ function stepOrWaitRow(axis, part, parts) {
 	const text = {
 		signal: `signal received at ${finished_at && formatTime(finished_at)}`,
 		timeout: 'timed out',
-		waiting: 'waiting for this signal',
+		waiting: finished_at ? 'no longer waiting' : 'waiting for this signal',
 		kept: 'signal not yet consumed',
 		started: 'its child jobs have not finished',
 		failed: message ? `failed: ${firstLine(message)}` : 'failed',
@@ -210,7 +210,7 @@ function stepOrWaitRow(axis, part, parts) {
 		{
 			level: 1,
 			label: [stateIcon(wait ? 'suspended' : tone), jobName(name)],
-			state,
+			state: state === 'waiting' && finished_at ? text : state,
 			from,
 			to,
 			duration: followsStep(part, parts) ? offset : null,
@@ -330,15 +330,23 @@ export function timelinePanel(job, { at, timeline, children }) {
 		to: part.finished_at ? epochSeconds(part.finished_at) : end,
 	}));
 	const childSpan = childJobSpan(children, end);
-	if (parts.length === 0 && !childSpan)
+	const round = job.round > 1 && `round ${formatNumber(job.round)}`;
+	const earlierRounds =
+		round &&
+		'The attempts, errors and finished child jobs of earlier rounds are not kept here.';
+	if (parts.length === 0 && !childSpan) {
+		const scope = round ? `for ${round}` : job.finished_at && 'for this job';
+		const when = [scope, !job.finished_at && 'yet'].filter(Boolean).join(' ');
 		return panel(
 			{ heading: 'Timeline' },
 			emptyState(
 				'ready',
-				`No attempts are recorded ${job.finished_at ? 'for this job' : 'yet'}.`,
-				'A run that ends in a snooze or a release does not count as an attempt.',
+				`No attempts are recorded ${when}.`,
+				earlierRounds ||
+					'A run that ends in a snooze or a release does not count as an attempt.',
 			),
 		);
+	}
 	const created = job.enqueued_at ? epochSeconds(job.enqueued_at) : Infinity;
 	const began = Math.min(childSpan?.from ?? end, ...parts.map((part) => part.from));
 	// Leave out the initial wait in the queue if it would take up more than half of the axis.
@@ -363,6 +371,12 @@ export function timelinePanel(job, { at, timeline, children }) {
 	const extent = job.finished_at
 		? `finished at ${formatMinute(job.finished_at)}, ${elapsed} after it was enqueued`
 		: `enqueued ${elapsed} ago`;
+	const notes = [
+		earlierRounds,
+		parts.some((part) => followsStep(part, parts)) &&
+			'jobq records only when a step finishes, so later steps show the time since the ' +
+				'previous one. Steps that ran in parallel took longer than that.',
+	].filter(Boolean);
 	return panel(
 		{
 			heading: 'Timeline',
@@ -407,12 +421,6 @@ export function timelinePanel(job, { at, timeline, children }) {
 			),
 			rows,
 		),
-		parts.some((part) => followsStep(part, parts)) &&
-			h(
-				'footer',
-				null,
-				'jobq records only when a step finishes, so later steps show the time since the ',
-				'previous one. Steps that ran in parallel took longer than that.',
-			),
+		notes.length > 0 && h('footer', null, notes.join(' ')),
 	);
 }

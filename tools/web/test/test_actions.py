@@ -1,4 +1,8 @@
-"""Runs every action with a double click, and with its target changed behind the user's back."""
+"""Runs every action with a double click, and with its target changed behind the user's back.
+
+The changes include a second operator's actions, which take the target through a whole run, round or
+pause and leave it looking as it did.
+"""
 
 import json
 import re
@@ -48,6 +52,44 @@ PAUSE_GROUP = "SELECT jobq.pause_group('{q}', 'g');"
 PAUSE_SCHEDULE = "SELECT jobq.pause_schedule('{q}');"
 DRAIN = "SELECT jobq.drain_worker('{q}');"
 UNSCHEDULE = "SELECT jobq.unschedule('{q}');"
+SUSPEND = "SELECT jobq.suspend(job_id, token, 'paid')" + CLAIM
+CLAIM_AND_READ = CLAIM.replace(";", ", jobq.suspend(job_id, token, 'paid');")
+SUSPENDED = KEYED + SUSPEND
+SIGNAL = "SELECT jobq.signal({job}, 'paid');"
+NEXT_ROUND = "SELECT jobq.continue_as_new(job_id, token)" + CLAIM
+DELAYED_ROUND = RUN_NOW + "SELECT jobq.continue_as_new(job_id, token, delay => '1 day')" + CLAIM
+FAILS_AGAIN = RUN_NOW + "SELECT jobq.fail(job_id, token, 'no', '1 day')" + CLAIM
+SNOOZES = RUN_NOW + "SELECT jobq.release(job_id, token, '1 day')" + CLAIM
+PAUSED_AGAIN = "SELECT jobq.resume_queue('{q}');" + PAUSE_QUEUE
+DEAD_MEMBERS = (
+    "SELECT jobq.open_batch('{q}', '1');"
+    + 2 * ("SELECT jobq.enqueue('{q}', '2', max_attempts => 1, batch => {job});")
+    + 2 * ("SELECT jobq.fail(job_id, token, 'no')" + CLAIM)
+)
+
+# Maps a setup to the ways in which a second operator can take it full circle.
+CYCLES = {
+    DEAD: [DIES_AGAIN],
+    KEYED + STEP_AND_FAIL: [DIES_AGAIN],
+    DEAD_MEMBERS: [DIES_AGAIN + FAIL],
+    BLOCKED: ["SELECT jobq.unblock_group('{q}', 'g');" + FAIL],
+    DELAYED: [DELAYED_ROUND, FAILS_AGAIN, SNOOZES],
+    RETRYING: [DELAYED_ROUND, FAILS_AGAIN],
+    READY: [NEXT_ROUND],
+    WORKER + READY: [NEXT_ROUND],
+    KEYED + START: [FINISH + KEYED + START],
+    SUSPENDED: [
+        SIGNAL + "SELECT jobq.continue_as_new(job_id, token)" + CLAIM_AND_READ + SUSPEND,
+        SIGNAL + "SELECT jobq.suspend(job_id, token, 'b', any_of => '{{paid}}')" + CLAIM_AND_READ,
+    ],
+    PAUSE_QUEUE: [PAUSED_AGAIN],
+    READY + PAUSE_QUEUE: [PAUSED_AGAIN],
+    READY + PAUSE_GROUP: ["SELECT jobq.resume_group('{q}', 'g');" + PAUSE_GROUP],
+    SCHEDULE: ["SELECT jobq.run_schedule('{q}');" + COMPLETE],
+    SCHEDULE + PAUSE_SCHEDULE: ["SELECT jobq.resume_schedule('{q}');" + PAUSE_SCHEDULE],
+}
+# After a cycle, these statements must still work. All others must change nothing.
+NEVER_STALE = "cancel cancel_job pause_group pause_schedule drain_worker alter_group".split()
 
 # Describes everything that an action can change, as a set of facts such as "ready 1" for the state
 # and payload of a job.
@@ -70,6 +112,8 @@ SELECT ARRAY(SELECT concat_ws(' ', state, payload, CASE WHEN outdated THEN 'outd
 JOB, QUEUE, GROUPS = "job/{job}", "queue/{q}", "groups/queue%3D{q}"
 NOTHING = "Nothing was changed."
 STALE = {EDIT: "different payload", DIES_AGAIN: "has been retried"}
+SAVED = ("Payload saved.", ["delayed 2"])
+ASKED = ("Cancellation requested for 1 active job", ["active 1 outdated"])
 OTHER_JOBS = "jobs have changed"
 
 
@@ -89,6 +133,15 @@ class Action:
     fields: dict = field(default_factory=dict)
     select_all: bool = False
 
+    def outcomes(self):
+        """Maps each change, or None for no change, to the outcome that we expect."""
+        success = (self.message, self.facts)
+        after_cycle = success if self.statement in NEVER_STALE else NOTHING
+        if self.statement in ("retry_jobs", "delete_jobs") and not self.select_all:
+            after_cycle = "0 jobs. Skipped 1 job."
+        cycles = dict.fromkeys(CYCLES.get(self.setup, []), after_cycle)
+        return {None: success, **cycles, **self.changes}
+
 
 # fmt: off
 ACTIONS = [
@@ -104,9 +157,9 @@ ACTIONS = [
     Action("retry_job", DEAD + CANCEL, JOB, ["Edit payload", "Save and retry", "Save and retry"],
            "Job requeued.", ["ready 2"], {KEYED: "using its unique key"}, {"Payload": "2"}),
     Action("alter_job", DELAYED, JOB, ["Edit payload", "Save"], "Payload saved.", ["delayed 2"],
-           {EDIT: "different payload"}, {"Payload": "2"}),
+           {EDIT: "different payload", FAILS_AGAIN: SAVED, SNOOZES: SAVED}, {"Payload": "2"}),
     Action("alter_job", DELAYED, JOB, ["Reschedule", "Save"], "Job rescheduled.", ["delayed 1 7"],
-           {"SELECT jobq.alter_job({job}, priority => 5)": "different priority"},
+           {"SELECT jobq.alter_job({job}, priority => 5)": "different priority: 5"},
            {"Priority": "7"}),
     Action("cancel_job", DELAYED, JOB, ["Cancel job", "Cancel job"],
            "Job cancelled.", ["cancelled 1"],
@@ -117,11 +170,13 @@ ACTIONS = [
            {REDRIVE: "is now ready", **STALE}),
     Action("run_job_now", RETRYING, GROUPS, ["Run now", "Run now"], "now ready to run", ["ready 1"],
            {RUN_NOW + FAIL: "is now dead"}),
+    Action("run_job_now", DELAYED, JOB, ["Run now", "Run now"], "now ready to run", ["ready 1"],
+           {DELAYED_ROUND: "is now in round 2"}),
     Action("rerun", READY + COMPLETE, JOB, ["Run again", "Run again"],
            "Enqueued job", ["completed 1", "ready 1"], {DELETE: "no longer exists"}),
-    Action("signal", READY + "SELECT jobq.suspend(job_id, token, 'paid')" + CLAIM, JOB,
+    Action("signal", SUSPENDED, JOB,
            ["Send paid", "Send"], "The signal was delivered.", ["ready 1", "signal"],
-           {"SELECT jobq.signal({job}, 'paid')": "no longer waiting for this signal"}),
+           {SIGNAL: "no longer waiting for this signal"}),
     Action("close_batch", "SELECT jobq.open_batch('{q}', '1')", JOB, ["Close batch", "Close batch"],
            "Batch closed.", ["ready 1"], {"SELECT jobq.close_batch({job})": NOTHING}),
     Action("unblock_group", BLOCKED, GROUPS, ["Skip job", "Skip job"],
@@ -135,14 +190,18 @@ ACTIONS = [
            {PAUSE_GROUP: "is now paused"}),
     Action("resume_group", READY + PAUSE_GROUP, GROUPS, ["Resume"], "Resumed group", ["ready 1"],
            {"SELECT jobq.resume_group('{q}', 'g')": "is no longer paused"}),
+    Action("resume_group", READY + PAUSE_GROUP, JOB, ["Resume"], "Resumed group", ["ready 1"], {}),
     Action("alter_group", READY, GROUPS, ["Edit", "Save"], "Updated group", ["ready 1", "group 5"],
            {"SELECT jobq.alter_group('{q}', 'g', 2)": "different weight"}, {"Weight": "5"}),
     Action("pause_queue", "", QUEUE, ["Pause", "Pause"], "is paused", ["paused why"],
            {PAUSE_QUEUE: "is now paused"}, {"Reason": "why"}),
     Action("resume_queue", PAUSE_QUEUE, QUEUE, ["Resume"], "Resumed queue", [],
-           {"SELECT jobq.drop_queue('{q}')": "Check that the queue exists"}),
+           {"SELECT jobq.resume_queue('{q}')": "is no longer paused"}),
+    Action("resume_queue", READY + PAUSE_QUEUE, JOB, ["Resume"], "Resumed queue", ["ready 1"], {}),
+    Action("resume_queue", PAUSE_QUEUE, "overview", ["Resume"], "Resumed queue", [], {}),
     Action("alter_queue", "", QUEUE, ["Edit limits", "Save"], "Updated the limits", ["limit 5"],
-           {"SELECT jobq.alter_queue('{q}', concurrency => 2)": "different concurrency"},
+           {"SELECT jobq.alter_queue('{q}', concurrency => 2)":
+            "different concurrency: 2. Nothing was changed. To start from the current state"},
            {"Concurrent jobs": "5"}),
     Action("enqueue", "", QUEUE, ["Enqueue", "Enqueue"], "Enqueued job", ["ready {}"],
            {"SELECT jobq.drop_queue('{q}')": "Check that the queue exists"}),
@@ -152,25 +211,40 @@ ACTIONS = [
            "Deleted 1 job.", ["delayed 1"], {KEYED: ("Deleted 2 jobs.", ["delayed 1"])}),
     Action("redrive", DEAD, QUEUE + "/dead", ["Retry 1 job"], "Requeued 1 job.", ["ready 1"],
            {CANCEL: NOTHING}, select_all=True),
+    Action("redrive", DEAD, "overview", ["Retry 1 job"], "Requeued 1 job.", ["ready 1"], {}),
+    Action("redrive", DEAD_MEMBERS, JOB, ["Retry 2 dead jobs"], "Requeued 2 jobs.",
+           ["pending 1", "ready 2", "ready 2"], {}),
     Action("run_now", DELAYED, QUEUE + "/delayed", ["Run 1 job now", "Run 1 job now"],
            "Promoted 1 job", ["ready 1"], {RUN_NOW + FAIL: NOTHING}, select_all=True),
     Action("cancel", READY, QUEUE + "/ready", ["Cancel 1 job", "Cancel 1 job"],
-           "Cancelled 1 job.", ["cancelled 1"], {FAIL: NOTHING, START: NOTHING}, select_all=True),
+           "Cancelled 1 job.", ["cancelled 1"], {FAIL: NOTHING, START: ASKED}, select_all=True),
+    Action("cancel", READY, QUEUE + "/ready/group_key%3Dg", ["Cancel all", "Cancel 1 job"],
+           "Cancelled 1 job.", ["cancelled 1"], {START: ASKED}),
+    Action("delete_jobs", DEAD, QUEUE + "/dead", ["Delete 1 job", "Delete 1 job"],
+           "Deleted 1 job.", [], {}, select_all=True),
     Action("delete_jobs", DEAD, QUEUE + "/dead", ["Delete all", "Delete 1 job"],
            "Deleted 1 job.", [], {REDRIVE: "Deleted 0 jobs."}),
     Action("retry_jobs", DEAD, QUEUE + "/dead", ["Retry all", "Retry 1 job"],
            "1 job.", ["ready 1"], {CANCEL: "0 jobs."}),
+    Action("retry_jobs", DEAD, "dead", ["Retry 1 job", "Retry 1 job"], "1 job.", ["ready 1"], {}),
+    Action("retry_jobs", RETRYING, "failures", ["Retry all", "Retry 1 job"], "1 job.", ["ready 1"],
+           {}),
     Action("run_schedule", SCHEDULE, "schedules/{q}", ["Run now", "Run now"],
            "Enqueued job", ["ready {}", "schedule active"], {UNSCHEDULE: "does not exist"}),
     Action("pause_schedule", SCHEDULE, "schedules/{q}", ["Pause"],
-           "is paused", ["schedule disabled"], {UNSCHEDULE: "does not exist"}),
+           "is paused", ["schedule disabled"],
+           {UNSCHEDULE: "does not exist",
+            CYCLES[SCHEDULE][0]: ("is paused", ["completed {}", "schedule disabled"])}),
     Action("resume_schedule", SCHEDULE + PAUSE_SCHEDULE, "schedules/{q}", ["Resume"],
            "Resumed schedule", ["schedule active"], {UNSCHEDULE: "does not exist"}),
     Action("end_leases", KEYED + START, "workers", ["Requeue 1 job", "Requeue 1 job"],
            "Requeued 1 job.", ["ready 1"],
-           {FINISH: NOTHING, READY + START: OTHER_JOBS, FINISH + READY + START: OTHER_JOBS}),
-    Action("drain_worker", WORKER, "workers", ["Drain", "Drain"], "no longer accepting",
-           ["draining"], {DRAIN: ("no longer accepting", ["draining"])}),
+           {FINISH: NOTHING, READY + START: OTHER_JOBS}),
+    Action("drain_worker", WORKER + READY, "workers", ["Drain", "Drain"], "no longer accepting",
+           ["ready 1", "draining"],
+           {DRAIN: ("no longer accepting", ["ready 1", "draining"]),
+            WORKER.replace("])", "], stopped => true)"):
+            ("found no running worker", ["ready 1", "draining"])}),
     Action("undrain_worker", WORKER + DRAIN, "workers", ["Resume"], "accepting jobs again", [],
            {"SELECT jobq.undrain_worker('{q}')": NOTHING}),
     Action("start_handlers",
@@ -252,7 +326,7 @@ def run_action(web, page, action, queue, change):
     if change and len(action.buttons) == 1:
         run_sql(web, change, **names)
 
-    expected = action.changes[change] if change else (action.message, action.facts)
+    expected = action.outcomes()[change]
     refused = isinstance(expected, str)
     message, expected_facts = (expected, facts()) if refused else expected
     drawn = script("return document.querySelector('#main').innerText")
@@ -264,7 +338,10 @@ def run_action(web, page, action, queue, change):
         # A slow second click lands on whatever has replaced the button.
         until(lambda: script("return document.querySelector('#main').innerText") != drawn, "redraw")
         click_at(page, point)
-    assert script("return changes") == [f"api/{action.statement}"]
+    # A bulk action sends nothing if its second search finds no jobs.
+    assert script("return changes") == [f"api/{action.statement}"] or (
+        "0 jobs" in shown and not script("return changes")
+    )
     until(lambda: facts() == expected_facts, f"{facts()} did not become {expected_facts}")
 
     for name, text in action.fields.items() if refused else ():
@@ -280,6 +357,21 @@ def test_every_statement_has_an_action():
     }
 
 
+def test_a_second_operator_meets_every_action_that_can_go_stale():
+    tried = {action.statement for action in ACTIONS if action.setup in CYCLES}
+    # These ask for new work or for a setting, or have a target that cannot come full circle.
+    assert {action.statement for action in ACTIONS} - tried == {
+        "alter_queue",
+        "close_batch",
+        "enqueue",
+        "pause_queue",
+        "purge_queue",
+        "rerun",
+        "start_handlers",
+        "undrain_worker",
+    }
+
+
 def test_every_action_runs_once_and_reports_what_happened(web, open_page):
     web.sql("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS ''")
     web.sql(
@@ -287,10 +379,10 @@ def test_every_action_runs_once_and_reports_what_happened(web, open_page):
         " TO ops"
     )
     page = open_page()
-    runs = [(action, change) for action in ACTIONS for change in [None, *action.changes]]
+    runs = [(action, change) for action in ACTIONS for change in action.outcomes()]
     for n, (action, change) in enumerate(runs):
         print(action.statement, action.buttons, change)
-        run_action(web, page, action, f"q{n:02}", change)
+        run_action(web, page, action, f"q{n:03}", change)
 
 
 @pytest.mark.parametrize("statement", ["cancel_job", "cancel"])
@@ -298,7 +390,7 @@ def test_cancel_is_rolled_back_if_the_job_dies_while_it_waits_for_the_lock(web, 
     web.queue("mail", ", on_dead => 'block'")
     run_sql(web, 2 * READY, q="mail")
     [lease] = web.sql("SELECT job_id, token FROM jobq.dequeue('mail', lease => '1 hour')")
-    request = {"job_id": lease[0], "job_ids": [lease[0]], "states": ["active"]}
+    request = {"job_id": lease[0], "job_ids": [lease[0]]}
     with ThreadPoolExecutor() as pool, psycopg.connect(dbname=web.database) as worker:
         worker.execute("SELECT jobq.fail(%s, %s, 'no', retry => false)", lease)
         reply = pool.submit(web.call, statement, request, web.sign_in("ops"))
