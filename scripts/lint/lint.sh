@@ -88,11 +88,12 @@ check_page_types()
 		"$node_modules/.bin/tsc" --allowJs --noEmit --strict --target es2023 tools/web/page/*.js
 }
 
-lint_node_layers()
+# lint_imports DIRECTORY SOURCES
+lint_imports()
 {
 	install_npm "${node_modules%/*}" scripts/lint &&
-		env -C clients/node "$node_modules/.bin/depcruise" --output-type err-long \
-			--config ../../scripts/lint/dependency-cruiser.config.js src
+		env -C "$1" "$node_modules/.bin/depcruise" --output-type err-long \
+			--config ../../scripts/lint/dependency-cruiser.config.js "$2"
 }
 
 # install_go_tool DIRECTORY PACKAGE: builds the tool, since golangci-lint refuses code for a later
@@ -173,7 +174,8 @@ check 'Python types in the async comparison (mypy)' "$venv/bin/mypy" --strict --
 check 'JavaScript, TypeScript and CSS format (Prettier)' js_format --check
 check 'JavaScript and TypeScript (ESLint)' lint_js
 check 'JSDoc types in the dashboard (tsc)' check_page_types
-check 'Node.js layers and import cycles (dependency-cruiser)' lint_node_layers
+check 'Node.js layers and import cycles (dependency-cruiser)' lint_imports clients/node src
+check 'import cycles in the dashboard (dependency-cruiser)' lint_imports tools/web page
 check 'Go layers' env -C clients/go go run ../../scripts/lint/go_layers.go
 for module in clients/go clients/go/test test/docs/prelude tools/run; do
 	check "Go in $module (golangci-lint)" lint_go $module

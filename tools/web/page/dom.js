@@ -46,6 +46,9 @@ export function h(tag, attributes, ...children) {
 	return element;
 }
 
+// Rows that were appended to a table in use, and haven't been moved to their place yet.
+const appendedRows = new WeakSet();
+
 // Returns true if the rows are hovered, or contain the focus or a text selection.
 function isUserInteracting(rows) {
 	const selection = getSelection();
@@ -58,7 +61,7 @@ function isUserInteracting(rows) {
 
 // Patches the children of `from` to match those of `to`, pairing them by data-key. Rows never move
 // while the user is interacting with a table: new rows are appended, and removed rows stay in
-// place, struck through.
+// place, struck through. If the appended rows are out of sight, a notice counts them.
 function morphChildren(from, to) {
 	const byKey = new Map(
 		[...from.children].filter((c) => c.dataset.key).map((c) => [c.dataset.key, c]),
@@ -69,7 +72,12 @@ function morphChildren(from, to) {
 			byKey.delete(fresh.dataset.key);
 			if (old) morph(old, fresh);
 			else from.append(fresh);
+			if (!old) appendedRows.add(fresh);
 		}
+		const unseen = [...from.children].filter(
+			(row) => appendedRows.has(row) && row.getBoundingClientRect().top > innerHeight,
+		).length;
+		if (unseen > 0) from.dataset.unseen = `${unseen} new ${unseen === 1 ? 'row' : 'rows'}`;
 		for (const gone of byKey.values()) {
 			gone.classList.add('gone');
 			gone.querySelectorAll('button').forEach((button) => {
@@ -93,6 +101,7 @@ function morphChildren(from, to) {
 			continue;
 		}
 		byKey.delete(key);
+		appendedRows.delete(old);
 		// Moving an element makes it lose focus, so first remove any obsolete nodes ahead of it,
 		// which often makes the move unnecessary.
 		while (cursor !== old && !wanted.has(cursor.dataset?.key)) drop();

@@ -19,6 +19,8 @@ import {
 
 const MIN_CHART_STEPS = 10; // charts show at least this many buckets, even just after startup
 const ROLLOUT_SECONDS = 900; // how long a single deploy may take to reach all its queues
+const SHOWN_SECONDS = 20; // a trend must agree with the backlogs shown during this time
+let shownBacklogs = [];
 let show48Hours = false; // the selected time range: 48 hours or 1 hour
 
 export const rangeName = () => (show48Hours ? 'the last 48 hours' : 'the last hour');
@@ -141,10 +143,31 @@ export function perMinute(f, name) {
 	return sum(steps, (i) => f[name][i]) / Math.max(1, minutes);
 }
 
-// Returns the backlog's recent growth in jobs per minute, or null if there isn't enough data.
+// Remembers the backlogs that a screen is about to show, for backlogGrowth().
+export function recordBacklogs({ at, queues }) {
+	const time = epochSeconds(at);
+	shownBacklogs = shownBacklogs.filter((s) => s.time < time && s.time >= time - SHOWN_SECONDS);
+	shownBacklogs.push({ time, ready: new Map(queues.map((q) => [q.queue, q.ready])) });
+}
+
+// Returns true if the backlogs that we have recently shown don't follow this growth per minute.
+function contradictsShown(queue, growth) {
+	const shown = shownBacklogs.filter((s) => s.ready.has(queue));
+	if (shown.length < 2) return false;
+	const change = shown.at(-1).ready.get(queue) - shown[0].ready.get(queue);
+	const expected = (growth * (shown.at(-1).time - shown[0].time)) / 60;
+	return change === 0 ? Math.abs(expected) >= 3 : change * growth < 0;
+}
+
+// Returns the backlog's recent growth in jobs per minute, or null if there is no clear trend. If
+// the trend has reversed since the previous minute, only the current minute counts.
 export function backlogGrowth(f) {
-	const before = f?.ready.at(-3) ?? null;
-	return before === null ? null : (f.ready.at(-1) - before) / (1 + f.elapsed);
+	const [before, middle, now] = f?.ready.slice(-3) ?? [null];
+	if (before === null) return null;
+	const hasReversed = (middle - before) * (now - middle) < 0;
+	if (hasReversed && f.elapsed < SHOWN_SECONDS / 60) return null;
+	const growth = hasReversed ? (now - middle) / f.elapsed : (now - before) / (1 + f.elapsed);
+	return contradictsShown(f.queue, growth) ? null : growth;
 }
 
 // Estimates the seconds until the backlog is cleared, or returns null if it isn't shrinking.

@@ -21,6 +21,7 @@ import {
 	rangeName,
 	rangeSwitch,
 	rates,
+	recordBacklogs,
 	secondsToDrain,
 	throughputChart,
 	timeChart,
@@ -271,7 +272,7 @@ function queueTable(label, queues, data) {
 				class: 'num optional',
 				cell: (q) => {
 					const f = minutes.get(q.queue);
-					const left = secondsToDrain(f, q.ready);
+					const left = !q.paused && secondsToDrain(f, q.ready);
 					return orDash(
 						(left && `about ${formatAge(left)}`) ||
 							(q.ready > 0 && backlogGrowth(f) > 0 && faint('growing')),
@@ -366,6 +367,7 @@ export default {
 		return { ...flows, names, workers: workers.rows };
 	},
 	draw(data) {
+		recordBacklogs(data);
 		const { at, queues, workers } = data;
 		const commandQueues = queues.filter((q) => q.runs_commands);
 		const appQueues = queues.filter((q) => !q.runs_commands);

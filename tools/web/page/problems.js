@@ -171,6 +171,8 @@ export function problemBadge(p) {
 	return badge(p.severity, stalled ? 'Stalled' : (PROBLEM_LABELS[p.kind]?.[0] ?? p.kind));
 }
 
+export const workersLink = () => h('a', { href: '#workers' }, 'View workers');
+
 // Describes a problem's cause. `workers` holds the jobq.workers rows, if the screen loaded them.
 export function problemDetail(p, workers = []) {
 	if (p.summary) return `You need the read privilege on queue "${p.queue}" to see details.`;
@@ -224,10 +226,10 @@ export function problemDetail(p, workers = []) {
 		case 'stuck_jobs':
 			return [
 				renderMessage(p.message),
-				p.job_id && [' ', h('a', { href: `#job/${p.job_id}` }, 'View waiting job')],
+				p.job_id && p.jobs > 1 && [' ', job, ' is one of those waiting.'],
 			];
 		case 'no_worker':
-			return [renderMessage(p.message), ' ', h('a', { href: '#workers' }, 'View workers')];
+			return [renderMessage(p.message), ' ', workersLink()];
 		case 'queue_paused':
 		case 'group_paused':
 			if (!p.paused_by) return renderMessage(p.message);

@@ -12,6 +12,7 @@ import {
 	loadFlows,
 	loadNameStats,
 	rangeSwitch,
+	recordBacklogs,
 	secondsToDrain,
 	throughputChart,
 	timeChart,
@@ -48,7 +49,7 @@ import {
 	segmentedMeter,
 	tile,
 } from './components.js';
-import { problemButton, problemDetail, problemTitle } from './problems.js';
+import { problemButton, problemDetail, problemTitle, workersLink } from './problems.js';
 
 // Returns a Pause or Resume button. The icon-only variant, used in tables, skips the dialog.
 export function pauseButton({ queue, paused }, iconOnly) {
@@ -187,7 +188,7 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 			reasonRow(
 				'notice',
 				renderMessage(r.message),
-				null,
+				r.kind === 'no_worker' && workersLink(),
 				fixButton({ ...r, queue: q.queue }),
 			),
 		),
@@ -250,8 +251,9 @@ function concurrencyTile(q, workers) {
 }
 
 // The server doesn't report job starts, so we estimate rate limit usage from the cost of recently
-// completed jobs. That only works if the limit's interval fits within the statistics window.
-function rateTile(q, recentStats) {
+// completed jobs. That only works if the limit's interval fits within the statistics window, and
+// the limit has applied throughout, which it evidently hasn't if the result exceeds it.
+function rateTile(q, { recentStats, reasons }) {
 	const groupLimit = formatNumber(q.group_rate_limit);
 	const groupUnit = `cost units${rateSuffix(q.group_rate_seconds)} per group`;
 	if (!q.rate_limit) {
@@ -263,7 +265,12 @@ function rateTile(q, recentStats) {
 	const [limit, unit] = [formatNumber(q.rate_limit), `cost units${rateSuffix(q.rate_seconds)}`];
 	const utilization =
 		(recentStats[0]?.all_costs ?? 0) / STATS_WINDOW_SECONDS / (q.rate_limit / q.rate_seconds);
-	return q.reads && retainsStatsWindow(q) && q.rate_seconds <= STATS_WINDOW_SECONDS
+	if (reasons.some((r) => r.kind === 'rate_limit') && q.ready > 0)
+		return tile('Rate limit', 'At limit', `of ${limit} ${unit}`, meter('active', 1), alsoPerGroup);
+	return q.reads &&
+		retainsStatsWindow(q) &&
+		q.rate_seconds <= STATS_WINDOW_SECONDS &&
+		utilization <= 1
 		? tile(
 				'Rate limit',
 				`${recentStats[0]?.exact === false ? 'about ' : ''}${formatPercent(utilization)}`,
@@ -305,8 +312,10 @@ function workerTile(q, all, liveWorkers) {
 			);
 }
 
-function backlogTile(q, f, held) {
-	const left = secondsToDrain(f, q.ready);
+function backlogTile(q, data) {
+	const [f, held] = [data.minutes.get(q.queue), secondsBlocked(q, data)];
+	const isStopped = q.paused || data.reasons.some((r) => r.kind === 'no_worker');
+	const left = !isStopped && secondsToDrain(f, q.ready);
 	const more =
 		q.ready > 0 &&
 		backlogGrowth(f) > 0 &&
@@ -339,7 +348,7 @@ export default {
 		]);
 		return {
 			jobs,
-			reasons: reasons.rows,
+			reasons: reasons.rows ?? [],
 			workers: workers.rows,
 			...flows,
 			names,
@@ -347,7 +356,8 @@ export default {
 		};
 	},
 	draw(data, queue, state, query) {
-		const { at, queues, workers, flows, minutes, names, recentStats } = data;
+		const { at, queues, workers, flows, names } = data;
+		recordBacklogs(data);
 		const q = queues.find((one) => one.queue === queue);
 		const f = flows.get(queue);
 		const liveWorkers = workers.filter((w) => w.state !== 'silent');
@@ -379,11 +389,11 @@ export default {
 					'div',
 					{ class: 'tiles' },
 					concurrencyTile(q, liveWorkers),
-					rateTile(q, recentStats),
+					rateTile(q, data),
 					q.group_concurrency && q.reads
 						? groupTile(data)
 						: workerTile(q, workers, liveWorkers),
-					backlogTile(q, minutes.get(queue), secondsBlocked(q, data)),
+					backlogTile(q, data),
 				),
 			),
 			chartRestartNotice(data),
