@@ -37,7 +37,6 @@ import {
 	table,
 } from './components.js';
 import { problemList } from './problems.js';
-import { rateInputs } from './queue.js';
 
 const COUNT_LIMIT = 1000; // the server caps counts at this value
 const MAX_ROWS = 200; // the LIMIT in the "groups" statement
@@ -171,6 +170,19 @@ function groupStatus(g) {
 	}[g.state] ?? ['ready', 'Idle'];
 	return stateLabel(symbol, text);
 }
+
+// Dialog fields for editing a queue's or group's rate limit.
+export const rateInputs = ({ rate_limit, rate_interval }) => [
+	{
+		label: 'Jobs per interval',
+		hint: 'weighted by job cost',
+		name: 'rate_limit',
+		value: rate_limit,
+		type: 'number',
+		min: 1,
+	},
+	{ label: 'Interval', hint: 'such as 1 min', name: 'rate_interval', value: rate_interval },
+];
 
 function groupButtons(g) {
 	const { queue, group_key, paused, weight, concurrency, rate_limit, rate_interval } = g;

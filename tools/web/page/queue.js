@@ -33,6 +33,7 @@ import {
 import {
 	busiestGroupsPanel,
 	loadBusiestGroups,
+	rateInputs,
 	retainsStatsWindow,
 	secondsBlocked,
 	STATS_WINDOW_SECONDS,
@@ -104,19 +105,6 @@ function enqueueButton({ queue }) {
 		],
 	});
 }
-
-// Dialog fields for editing a queue's or group's rate limit.
-export const rateInputs = ({ rate_limit, rate_interval }) => [
-	{
-		label: 'Jobs per interval',
-		hint: 'weighted by job cost',
-		name: 'rate_limit',
-		value: rate_limit,
-		type: 'number',
-		min: 1,
-	},
-	{ label: 'Interval', hint: 'such as 1 min', name: 'rate_interval', value: rate_interval },
-];
 
 function limitsButton(q) {
 	const { concurrency, group_concurrency, rate_limit, rate_interval, rate_burst } = q;
@@ -266,7 +254,13 @@ function rateTile(q, { recentStats, reasons }) {
 	const utilization =
 		(recentStats[0]?.all_costs ?? 0) / STATS_WINDOW_SECONDS / (q.rate_limit / q.rate_seconds);
 	if (reasons.some((r) => r.kind === 'rate_limit') && q.ready > 0)
-		return tile('Rate limit', 'At limit', `of ${limit} ${unit}`, meter('active', 1), alsoPerGroup);
+		return tile(
+			'Rate limit',
+			'At limit',
+			`of ${limit} ${unit}`,
+			meter('active', 1),
+			alsoPerGroup,
+		);
 	return q.reads &&
 		retainsStatsWindow(q) &&
 		q.rate_seconds <= STATS_WINDOW_SECONDS &&
