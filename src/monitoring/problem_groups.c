@@ -157,7 +157,8 @@ problem_check_group_cool_downs(ProblemScan *scan)
 /*
  * Subquery that returns the jobs in FIFO groups that may have failed, in the queues $1. A waiting
  * job is found among the 2,000 failures of its queue's oldest jobs. For an active job, "leased"
- * holds the jobs that follow it in its lease.
+ * holds the jobs that follow it in its lease. We read the leases through their index, because the
+ * table can be mostly empty pages.
  */
 #define GROUP_HEADS_SQL                                                                        \
 	"(WITH q AS MATERIALIZED (SELECT q.id, i.n FROM unnest($1) WITH ORDINALITY i (id, n)"      \
@@ -169,8 +170,8 @@ problem_check_group_cool_downs(ProblemScan *scan)
 	" CROSS JOIN LATERAL (SELECT group_id, not_before FROM jobq_internal.group_backlog"        \
 	" WHERE job_id = f.job_id OFFSET 0) b"                                                     \
 	" UNION ALL SELECT q.*, l.job_ids[1], l.group_id, NULL, l.started, l.token, l.job_ids[2:]" \
-	" FROM jobq_internal.lease l JOIN q ON q.id = l.queue_id"                                  \
-	" WHERE l.group_id > 0 AND l.attempts[1] > 1)"
+	" FROM (SELECT * FROM jobq_internal.lease WHERE group_id > 0 AND attempts[1] > 1"          \
+	" ORDER BY token OFFSET 0) l JOIN q ON q.id = l.queue_id)"
 
 /* Columns of the query in problem_check_retrying_groups(), after set_problem_details()'s four. */
 enum

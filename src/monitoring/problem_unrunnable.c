@@ -84,7 +84,7 @@ active_job_shows_handler(const ProblemScan *scan, const UnrunnableJobs *jobs,
 	static SpiStatement query = {
 		.sql = "SELECT l.worker, max(l.started) FROM (SELECT token, worker, started,"
 			   " unnest(job_ids) AS id FROM jobq_internal.lease"
-			   " WHERE queue_id = $1 AND started <= $3 LIMIT 1000) l"
+			   " WHERE queue_id = $1 AND started <= $3 ORDER BY token LIMIT 1000) l"
 			   " WHERE EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = l.id"
 			   " AND coalesce(j.name, '') = $2 AND (j.left_token >= l.token) IS NOT TRUE OFFSET 0)"
 			   " GROUP BY 1",
