@@ -26,6 +26,53 @@ start_after. start_after is NULL, or the list name plus a page_cursor() value. S
 the part containing the cursor, and NULL for the rest. Errors: 22023 if start_after is invalid or
 belongs to another list.';
 
+-- The stored forms come from _db/json.py and celery/_messages.py in the Python library.
+CREATE FUNCTION jobq._unwrapped(payload jsonb)
+	RETURNS jsonb LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	path text[];
+	part text;
+BEGIN
+	FOR path, part IN
+		SELECT NULL::text[], payload ->> 'text'
+		WHERE payload ->> 'text' ~ '^[{]"(args": ?[[]|kwargs": ?[{])' AND payload - 'text' = '{}'
+		UNION ALL
+		SELECT ARRAY[section, e.key], e.value ->> 'text'
+		FROM unnest('{headers,properties}'::text[]) section, jsonb_each(payload -> section) e
+		WHERE payload -> 'properties' ? 'body_encoding'
+			AND e.value = jsonb_build_object('text', e.value ->> 'text')
+		UNION ALL
+		SELECT '{body}', convert_from(decode(payload ->> 'body', 'base64'), 'UTF8')
+		WHERE payload @> '{"content-type": "application/json",
+				"properties": {"body_encoding": "base64"}}'
+			AND payload #>> '{headers,compression}' IS NULL
+	LOOP
+		-- Turn the escapes that jsonb rejects, NUL and lone surrogates, into literal text.
+		IF part ~ E'\\\\u(0000|d[89a-f])' THEN
+			part := regexp_replace(replace(part, E'\\\\', E'\\u005c'),
+				E'\\\\u0000|\\\\ud[89ab]..(?!\\\\ud[c-f])|(?<!\\\\ud[89ab]..)\\\\ud[c-f]',
+				E'\\\\\\&', 'g');
+		END IF;
+		-- Quote NaN, infinities and huge exponents. chr(1) marks them, or nothing after a string.
+		IF part ~ 'NaN|Infinity|[0-9][eE][-+]?[0-9]{4}' THEN
+			part := translate(replace(regexp_replace(part,
+				E'("(?:[^"\\\\]|\\\\.)*")|(NaN|-?Infinity|-?[0-9.]+[eE][-+]?[0-9]{4,})',
+				E'\\1\x01\\2\x01', 'g'), E'\x01\x01', ''), E'\x01', '"');
+		END IF;
+		payload := CASE WHEN path IS NULL THEN part::jsonb
+			ELSE jsonb_set(payload, path, part::jsonb) END;
+	END LOOP;
+	RETURN payload;
+EXCEPTION WHEN data_exception OR feature_not_supported OR program_limit_exceeded THEN
+	RETURN payload;
+END
+$$;
+COMMENT ON FUNCTION jobq._unwrapped IS
+'Internal: returns a payload for searching and previews. If a Django or Celery task''s arguments or
+headers are stored as one string, they are parsed, with NaN and infinities as strings. Any other
+payload is returned as it is.';
+
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
 	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
 	has_fields jsonb, of_problem text, except_errors text[], unnamed boolean, name_or_key text,
@@ -61,14 +108,14 @@ WITH walk AS (
 							AND ('error ' || hashtext(d.kind)::oid = ANY (except_errors))
 								IS NOT TRUE
 						OFFSET 0) END
-			AND (has IS NULL OR w.payload @> has)
+			AND (has IS NULL OR w.payload @> has OR s.unwrapped @> has IS TRUE)
 			AND (has_fields IS NULL OR NOT EXISTS (
-				SELECT FROM jsonb_each_text(has_fields) f
-				WHERE f.value IS DISTINCT FROM coalesce(w.payload #>> string_to_array(f.key, '.'),
-					w.payload -> 'kwargs' #>> string_to_array(f.key, '.'),
-					w.payload -> 'body' -> 1 #>> string_to_array(f.key, '.'))))
+				SELECT FROM jsonb_each_text(has_fields) f, coalesce(s.unwrapped, w.payload) v
+				WHERE f.value IS DISTINCT FROM coalesce(v #>> string_to_array(f.key, '.'),
+					v -> 'kwargs' #>> string_to_array(f.key, '.'),
+					v -> 'body' -> 1 #>> string_to_array(f.key, '.'))))
 			AND (has_text IS NULL OR EXISTS (
-				SELECT FROM jsonb_path_query(w.payload,
+				SELECT FROM jsonb_path_query(coalesce(s.unwrapped, w.payload),
 					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
 				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)) AS listed
 	FROM jobq_internal.remaining_parts(CASE in_state
@@ -187,9 +234,14 @@ WITH walk AS (
 				AND (h.queue_id, h.id) < (of_queue, coalesce(p.a, 9223372036854775807))
 			ORDER BY h.queue_id DESC, h.id DESC)
 		) w
-		-- To bound the cost of a text search, count every 500 bytes of payload as an extra row.
+		LEFT JOIN LATERAL (SELECT jobq._unwrapped(w.payload)
+			WHERE num_nonnulls(has, has_text, has_fields) > 0 AND w.payload @? '$ ? (
+				@.text like_regex "^[{].(kw)?args" || @.properties.body_encoding == "base64"
+				|| exists(@.headers.*.text) || exists(@.properties.*.text))'
+			OFFSET 0) s (unwrapped) ON true
+		-- To bound the cost of parsing or a text search, count every 500 bytes as an extra row.
 		LEFT JOIN LATERAL (SELECT generate_series(0, octet_length(w.payload::text) / 500)
-			WHERE has_text IS NOT NULL) extra (n) ON true
+			WHERE has_text IS NOT NULL OR s.unwrapped IS NOT NULL) extra (n) ON true
 	LIMIT 20000
 )
 SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,

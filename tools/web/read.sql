@@ -122,7 +122,7 @@ SELECT CASE WHEN l.listed THEN j.job_id::text END AS id,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(jobq._error_summary(j.last_error), 600) END AS error,
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN left(j.payload::text, 300) END AS payload,
+		WHEN 'shown' THEN left(jobq._unwrapped(j.payload)::text, 300) END AS payload,
 	CASE WHEN current_setting('jobq_web.payloads') = 'shown' AND NOT $1::jsonb ? 'bulk'
 		THEN (SELECT left(c.command, 300) FROM jobq.commands c WHERE c.job_id = j.job_id) END AS sql,
 	CASE WHEN $1::jsonb ? 'bulk' AND j.state IN ('dead', 'delayed')
@@ -171,7 +171,7 @@ WITH member AS MATERIALIZED (
 SELECT CASE WHEN p.listed THEN p.job_id::text END AS id, p.name, p.state, j.queue, j.group_key,
 	j.attempt, j.max_attempts, j.enqueued_at, j.outdated,
 	CASE WHEN s.shown THEN left(jobq._error_summary(j.last_error), 600) END AS error,
-	CASE WHEN s.shown THEN left(j.payload::text, 300) END AS payload,
+	CASE WHEN s.shown THEN left(jobq._unwrapped(j.payload)::text, 300) END AS payload,
 	jobq._is_retryable(p.job_id) AS retryable,
 	CASE WHEN p.at_limit OR p.n = p.size AND p.total > p.n THEN p.job_id::text END AS next
 FROM (SELECT * FROM page p WHERE p.n <= p.size OFFSET 0) p

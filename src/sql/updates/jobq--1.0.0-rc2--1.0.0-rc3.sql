@@ -520,6 +520,39 @@ COMMENT ON COLUMN jobq.jobs.max_attempts IS
 handler or its queue, plus any attempts that crashed or preceded the latest new workflow step. The
 handler''s is known only once a worker has claimed the job.';
 
+COMMENT ON FUNCTION jobq.list_jobs IS
+'Searches a queue''s jobs, one page at a time. Returns the columns of job(), plus a pagination
+cursor, `next`.
+
+Arguments:
+- name, group_key: Match jobs with this name or in this group.
+- has: Matches payloads that contain this JSON value, like the `@>` operator.
+- has_text: Case-insensitive substring, up to 1,000 bytes, to find in the payload''s strings and
+  numbers at any depth. Object keys are not searched. Both filters also look inside the arguments of
+  a Django or Celery task that are stored as one string.
+- error_kind: Matches the error_kind shown in the dead_letters view. Requires the state `dead`.
+- max_jobs: Page size, 1 to 1,000.
+- start_after: The `next` value from the previous page''s last row, which is set whenever there may
+  be more jobs. Using it with a different queue or state is an error.
+
+`state` selects the jobs and determines their order:
+- ready: By priority, with requeued jobs before new jobs, followed by grouped jobs by key.
+- delayed: By start time.
+- suspended: By wait timeout, followed by jobs that are holding up their groups.
+- pending: By job ID.
+- active: Oldest lease first.
+- dead: Most recently failed first.
+- completed, cancelled, expired, finished: Highest job ID first. `finished` covers the other three.
+- all: Each of the above in turn.
+
+One call examines up to 20,000 jobs, or about 10 MB of payloads with has_text. If that does not fill
+the page, the last row may contain no job, only `next` and the enqueued_at of the last job examined.
+
+Query time does not depend on the queue''s size or the page number. However, while an old snapshot
+is open, the call has to skip over jobs that have since changed state.
+
+Errors: 42501 if you cannot read the queue; 22023 if an argument is invalid.';
+
 CREATE OR REPLACE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
@@ -863,6 +896,54 @@ FROM jobq_internal.queue q
 	) d
 WHERE jobq_internal.may_read(q.id);
 
+CREATE FUNCTION jobq._unwrapped(payload jsonb)
+	RETURNS jsonb LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	path text[];
+	part text;
+BEGIN
+	FOR path, part IN
+		SELECT NULL::text[], payload ->> 'text'
+		WHERE payload ->> 'text' ~ '^[{]"(args": ?[[]|kwargs": ?[{])' AND payload - 'text' = '{}'
+		UNION ALL
+		SELECT ARRAY[section, e.key], e.value ->> 'text'
+		FROM unnest('{headers,properties}'::text[]) section, jsonb_each(payload -> section) e
+		WHERE payload -> 'properties' ? 'body_encoding'
+			AND e.value = jsonb_build_object('text', e.value ->> 'text')
+		UNION ALL
+		SELECT '{body}', convert_from(decode(payload ->> 'body', 'base64'), 'UTF8')
+		WHERE payload @> '{"content-type": "application/json",
+				"properties": {"body_encoding": "base64"}}'
+			AND payload #>> '{headers,compression}' IS NULL
+	LOOP
+		-- Turn the escapes that jsonb rejects, NUL and lone surrogates, into literal text.
+		IF part ~ E'\\\\u(0000|d[89a-f])' THEN
+			part := regexp_replace(replace(part, E'\\\\', E'\\u005c'),
+				E'\\\\u0000|\\\\ud[89ab]..(?!\\\\ud[c-f])|(?<!\\\\ud[89ab]..)\\\\ud[c-f]',
+				E'\\\\\\&', 'g');
+		END IF;
+		-- Quote NaN, infinities and huge exponents. chr(1) marks them, or nothing after a string.
+		IF part ~ 'NaN|Infinity|[0-9][eE][-+]?[0-9]{4}' THEN
+			part := translate(replace(regexp_replace(part,
+				E'("(?:[^"\\\\]|\\\\.)*")|(NaN|-?Infinity|-?[0-9.]+[eE][-+]?[0-9]{4,})',
+				E'\\1\x01\\2\x01', 'g'), E'\x01\x01', ''), E'\x01', '"');
+		END IF;
+		payload := CASE WHEN path IS NULL THEN part::jsonb
+			ELSE jsonb_set(payload, path, part::jsonb) END;
+	END LOOP;
+	RETURN payload;
+EXCEPTION WHEN data_exception OR feature_not_supported OR program_limit_exceeded THEN
+	RETURN payload;
+END
+$$;
+CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq._unwrapped');
+
+COMMENT ON FUNCTION jobq._unwrapped IS
+'Internal: returns a payload for searching and previews. If a Django or Celery task''s arguments or
+headers are stored as one string, they are parsed, with NaN and infinities as strings. Any other
+payload is returned as it is.';
+
 CREATE OR REPLACE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
 	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
 	has_fields jsonb, of_problem text, except_errors text[], unnamed boolean, name_or_key text,
@@ -898,14 +979,14 @@ WITH walk AS (
 							AND ('error ' || hashtext(d.kind)::oid = ANY (except_errors))
 								IS NOT TRUE
 						OFFSET 0) END
-			AND (has IS NULL OR w.payload @> has)
+			AND (has IS NULL OR w.payload @> has OR s.unwrapped @> has IS TRUE)
 			AND (has_fields IS NULL OR NOT EXISTS (
-				SELECT FROM jsonb_each_text(has_fields) f
-				WHERE f.value IS DISTINCT FROM coalesce(w.payload #>> string_to_array(f.key, '.'),
-					w.payload -> 'kwargs' #>> string_to_array(f.key, '.'),
-					w.payload -> 'body' -> 1 #>> string_to_array(f.key, '.'))))
+				SELECT FROM jsonb_each_text(has_fields) f, coalesce(s.unwrapped, w.payload) v
+				WHERE f.value IS DISTINCT FROM coalesce(v #>> string_to_array(f.key, '.'),
+					v -> 'kwargs' #>> string_to_array(f.key, '.'),
+					v -> 'body' -> 1 #>> string_to_array(f.key, '.'))))
 			AND (has_text IS NULL OR EXISTS (
-				SELECT FROM jsonb_path_query(w.payload,
+				SELECT FROM jsonb_path_query(coalesce(s.unwrapped, w.payload),
 					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
 				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)) AS listed
 	FROM jobq_internal.remaining_parts(CASE in_state
@@ -1024,9 +1105,14 @@ WITH walk AS (
 				AND (h.queue_id, h.id) < (of_queue, coalesce(p.a, 9223372036854775807))
 			ORDER BY h.queue_id DESC, h.id DESC)
 		) w
-		-- To bound the cost of a text search, count every 500 bytes of payload as an extra row.
+		LEFT JOIN LATERAL (SELECT jobq._unwrapped(w.payload)
+			WHERE num_nonnulls(has, has_text, has_fields) > 0 AND w.payload @? '$ ? (
+				@.text like_regex "^[{].(kw)?args" || @.properties.body_encoding == "base64"
+				|| exists(@.headers.*.text) || exists(@.properties.*.text))'
+			OFFSET 0) s (unwrapped) ON true
+		-- To bound the cost of parsing or a text search, count every 500 bytes as an extra row.
 		LEFT JOIN LATERAL (SELECT generate_series(0, octet_length(w.payload::text) / 500)
-			WHERE has_text IS NOT NULL) extra (n) ON true
+			WHERE has_text IS NOT NULL OR s.unwrapped IS NOT NULL) extra (n) ON true
 	LIMIT 20000
 )
 SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,
@@ -2076,7 +2162,7 @@ call it last, and a superuser calls it after pg_upgrade.';
 DROP VIEW jobq_internal.unrunnable_job;
 GRANT EXECUTE ON ROUTINE jobq.schedule_sql, jobq.enqueue_sql TO PUBLIC;
 GRANT SELECT ON jobq.commands TO PUBLIC;
-GRANT EXECUTE ON ROUTINE jobq._error_summary, jobq._has_run_since TO PUBLIC;
+GRANT EXECUTE ON ROUTINE jobq._error_summary, jobq._has_run_since, jobq._unwrapped TO PUBLIC;
 
 DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;
 SELECT jobq_internal.compact_pg_depend();

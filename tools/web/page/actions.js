@@ -56,7 +56,7 @@ const parseArguments = (text) =>
 // - prompt, about: the confirmation dialog's title and explanation. Irreversible actions need both
 // - confirmLabel, cancelLabel: labels for the dialog's buttons
 // - inputs: the dialog's fields, each with a label, a hint, the argument's name and any other HTML
-//   attributes. Only fields that the user edited are sent
+//   attributes. Only fields that the user edited are sent, converted by their `encode`, if any
 // - alternatives: other actions that can submit the dialog's fields, each with its own label. One
 //   that has a prompt asks for confirmation first
 // - perform: an async function that replaces the standard dialog and call. It returns true if the
@@ -220,7 +220,7 @@ const editedFields = () =>
 	Object.fromEntries(
 		[...byId('inputs').querySelectorAll('input, textarea')]
 			.filter((field) => field.value !== field.defaultValue)
-			.map((field) => [field.name, field.value]),
+			.map((field) => [field.name, field.encode?.(field.value) ?? field.value]),
 	);
 
 // Sends a confirmed action to the server, with any edited fields, and reports the result.

@@ -3,6 +3,7 @@
 
 import { browserZone } from './format.js';
 import { masked } from './secrets.js';
+import { unwrappedJob } from './wrapped.js';
 
 // True if the dashboard is mounted in an application, which is then responsible for authentication.
 export const mounted = 'mounted' in document.documentElement.dataset;
@@ -106,6 +107,7 @@ export async function resumeSession() {
 }
 
 export async function signOut() {
+	await resumeSession(); // another tab may have replaced the session
 	await post('sign-out', 'null');
 	session = null;
 }
@@ -127,9 +129,14 @@ export function toggleInternalQueues() {
 
 // Runs a read statement. All screens load their data through here, so secrets are always masked.
 export async function fetchRows(name, values = {}) {
-	const reply = await post(name, JSON.stringify(values));
+	const reply = await post(name, JSON.stringify(values)).catch((error) => {
+		// A role loses access to the schema along with its last queue.
+		if (name === 'queues' && error.status === 403) queues = new Map();
+		throw error;
+	});
 	let { rows } = reply;
 	if (name === 'queues') queues = new Map(rows.map((q) => [q.queue, q]));
+	if (name === 'job') rows = rows.map(unwrappedJob);
 	if (!showsInternalQueues && FILTERED_ENDPOINTS.includes(name)) {
 		rows = rows.filter(({ queue }) => queue === values.queue || !CELERY_INTERNAL.test(queue));
 	}
@@ -188,6 +195,8 @@ export async function fetchCached(name, values = {}) {
 export function hasPrivilege(queue, privilege) {
 	return queues.get(queue)?.privileges.includes(privilege) ?? false;
 }
+
+export const isQueueVisible = (queue) => queues.has(queue);
 
 export const runsCommands = (queue) => queues.get(queue)?.runs_commands ?? false;
 

@@ -26,8 +26,8 @@ const SVG_TAGS = new Set([
 ]);
 
 // Keys that h() sets as properties rather than attributes. app.js dispatches onAction for buttons
-// and checkboxes, and onSubmit for forms. charts.js reads `chart`.
-const PROPERTIES = ['onAction', 'onSubmit', 'chart'];
+// and checkboxes, and onSubmit for forms. charts.js reads `chart`, and actions.js `encode`.
+const PROPERTIES = ['onAction', 'onSubmit', 'chart', 'encode'];
 
 // Creates an element. Attributes and children that are null, undefined or false are skipped.
 export function h(tag, attributes, ...children) {

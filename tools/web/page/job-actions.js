@@ -7,21 +7,28 @@ import { buttonGroup } from './components.js';
 import { cancelOptions, CONFIRMATION_TEXT, enqueuedMessage, runNowOptions } from './fixes.js';
 import { formatNumber, formatTimestamp, pluralize, zone } from './format.js';
 import { STARTABLE, WAITING } from './jobs.js';
+import { MASK, maskedForEditing } from './secrets.js';
+import { rewrapped } from './wrapped.js';
 
 const openNewJob = (id) => {
 	location.hash = `#job/${id}`;
 	return enqueuedMessage(id);
 };
 
-// The payload is edited and sent as text, never parsed, so that large numbers aren't rounded.
-const payloadInput = (job) => ({
-	label: 'Payload',
-	hint: 'JSON',
-	name: 'payload',
-	value: job.unmasked.payload,
-	required: true,
-	rows: Math.min(20, Math.max(4, job.payload?.split('\n').length ?? 0)),
-});
+// The payload is edited and sent as text, so that large numbers aren't rounded. Its secrets stay
+// masked unless the user has revealed them.
+function payloadInput({ payload, unmasked }) {
+	const masks = payload !== unmasked.payload && maskedForEditing(unmasked.payload);
+	return {
+		label: 'Payload',
+		hint: masks ? `JSON. Leave a ${MASK} mask as it is to keep its secret.` : 'JSON',
+		name: 'payload',
+		value: masks ? masks.text : payload,
+		encode: (edited) => rewrapped(masks ? masks.restore(edited) : edited, unmasked),
+		required: true,
+		rows: Math.min(20, Math.max(4, payload?.split('\n').length ?? 0)),
+	};
+}
 
 // What must not have changed for an action on a dead or finished job. The state isn't enough,
 // because a retried job can die again.

@@ -144,6 +144,10 @@ export default {
 		const earlier = searchToResume;
 		searchToResume = null;
 		const found = (await fetchRows('search', { word })).rows;
+		if (/^#\d+$/.test(word)) {
+			const { rows } = await fetchRows('search', { word: word.slice(1) });
+			found.unshift(...rows.filter((row) => row.kind === 'job'));
+		}
 		// An unfinished or dead job can also have reserved its key.
 		const rows = found.filter(
 			(row) => row.kind !== 'reserved_key' || found.find(({ id }) => id === row.id) === row,

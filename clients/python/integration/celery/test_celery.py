@@ -106,6 +106,7 @@ def test_arguments_are_stored_as_json_unless_jsonb_would_alter_them():
             result = tasks.echo.delay(sent, zebra=1, ant=2)
             assert value(result) == tasks.echo(sent, zebra=1, ant=2)
             assert jobs(result, "jsonb_typeof(payload->'body')") == [(stored_as,)]
+            assert jobs(result, "jobq._unwrapped(payload) #>> '{body,1,ant}'") == [("2",)]
     assert value(tasks.add.apply_async([1, 2], compression="zlib")) == 3
 
 
