@@ -33,8 +33,8 @@ type DashboardUser struct {
 // DashboardOptions configures [Dashboard].
 type DashboardOptions struct {
 	// Authorize identifies the user. It is required, and is called for every request. Return the
-	// zero DashboardUser to deny the request with status 403. An error, a panic or an invalid user
-	// also denies it, and is logged.
+	// zero DashboardUser to deny the request with status 403. An invalid user or [http.ErrNoCookie]
+	// also denies it. Other errors and panics are reported as an outage, with status 503.
 	Authorize func(*http.Request) (DashboardUser, error)
 	// HidePayloads hides payloads, headers, results, progress, logs and error messages, and
 	// disables searching them.
@@ -70,23 +70,24 @@ func (o DashboardOptions) log() Logger {
 	return escapingLogger{o.Logger}
 }
 
-// authorize returns a valid user's name and access, or "" to deny the request.
-func (o DashboardOptions) authorize(r *http.Request) (name, access string) {
-	var err error
+// authorize returns a valid user's name and access, or "" to deny the request. It returns an error
+// if Authorize could not decide.
+func (o DashboardOptions) authorize(r *http.Request) (name, access string, err error) {
 	defer func() {
 		if value := recover(); value != nil {
 			err = fmt.Errorf("panic: %v", value)
 		}
-		if err != nil {
-			name, access = "", ""
-			o.log().Warn("dashboard request denied because authorize failed", "err", err)
-		}
 	}()
 	user, err := o.Authorize(r)
-	valid := user.Name != "" && (user.Access == AccessRead || user.Access == AccessWrite)
-	if err == nil && !valid && user != (DashboardUser{}) {
-		err = errors.New("the user returned by Authorize must have a Name, and an Access of " +
+	switch {
+	case errors.Is(err, http.ErrNoCookie):
+	case err != nil:
+		return "", "", err
+	case user.Name != "" && (user.Access == AccessRead || user.Access == AccessWrite):
+		return user.Name, string(user.Access), nil
+	case user != DashboardUser{}:
+		o.log().Warn("the user returned by Authorize must have a Name, and an Access of " +
 			"AccessRead or AccessWrite")
 	}
-	return user.Name, string(user.Access)
+	return "", "", nil
 }

@@ -356,7 +356,9 @@ handle_api_call(struct MHD_Connection *connection, const char *name, Request *re
 	if (strcmp(name, "me") == 0)
 		sent = send_response(connection, route_session_info(session));
 	else if (!session_token_matches(session, get_header(connection, TOKEN_HEADER)))
-		sent = reject_request(connection, 403, "The session token is invalid. Reload the page.");
+		sent = send_response(connection,
+							 error_response(401, "28000", "Another tab has started a new session.",
+											"Try again, or reload the page."));
 	else if (strcmp(name, "sign-out") == 0)
 		sent = sign_out(connection, session);
 	else if (key && session_is_duplicate_request(session, key))

@@ -3,6 +3,7 @@
 import {
 	ApiError,
 	fetchRows,
+	isQueueVisible,
 	mounted,
 	resetDatabaseTime,
 	resumeSession,
@@ -46,10 +47,11 @@ const screens = {
 };
 const SIGN_IN_LINK_PREFIX = '#link/'; // followed by the one-time secret
 const MENU_SCREENS = ['overview', 'failures', 'dead', 'groups', 'schedules', 'workers', 'events'];
-const SLOW_REFRESH_MS = 10000;
+const SLOW_QUEUES_MS = 3000; // the queue list is cheap, so a delay suggests an outage
+const SLOW_SCREEN_MS = 10000;
 const RETRY_ACCESS_MS = 5000;
 
-let accessLost = false; // true once the host application has denied a request
+let accessLost = false; // true from a request that lacked a session until we have one again
 let shownTo = null; // identifies the session that this tab has shown data to
 let refreshTimer = 0;
 let latestRefreshId = 0;
@@ -65,12 +67,23 @@ function currentRoute() {
 		: { name: 'overview', screen: overview, params: [] };
 }
 
+// Waits for part of a refresh, and shows a warning if it takes longer than `ms`. During an outage,
+// an application's connection pool can hold a request for half a minute before it fails.
+function warnIfSlow(request, ms) {
+	const refreshId = latestRefreshId;
+	const timer = setTimeout(() => {
+		if (refreshId === latestRefreshId && byId('trouble').hidden)
+			showErrorBanner({ message: 'No response yet. The database is busy or unreachable.' });
+	}, ms);
+	return request.finally(() => clearTimeout(timer));
+}
+
 // Loads a screen's data, plus the queues and problems that the menu and most screens use. Fetch the
 // queues ahead of the heavier queries, because a new database connection must load the queues
 // before it can run those queries.
 async function load(screen, params) {
 	const opened = screen === queue ? { queue: params[0] } : {};
-	const queues = await fetchRows('queues', opened);
+	const queues = await warnIfSlow(fetchRows('queues', opened), SLOW_QUEUES_MS);
 	// Check the screen's requiredAccess against the selected queue, or all queues if none is
 	// selected.
 	const filters = parseQuery(params[0] || params[1]); // params[0] is empty for the schedule list
@@ -194,6 +207,29 @@ function showSignIn(message) {
 	}
 }
 
+// Explains why the server refused to load a screen. `named` is the queue in the address, if any.
+// Most roles get the same error for a missing queue as for one that they have no access to.
+function describeRefusal(error, named) {
+	const isUnknown = named && !isQueueVisible(named);
+	if (isUnknown && screenData?.queues.some((q) => q.queue === named)) {
+		return emptyState(
+			'search',
+			`The queue "${named}" is no longer available.`,
+			'It was dropped or renamed, or your access to it was revoked.',
+		);
+	}
+	if (error.status === 404)
+		return emptyState('search', `Not found: ${error.message}.`, error.hint);
+	return emptyState(
+		'notice',
+		isUnknown
+			? `The queue "${named}" does not exist, or your role has no access to it.`
+			: `Your role cannot view this page: ${error.message}.`,
+		`${isUnknown ? 'If it exists, its' : 'A queue'} owner can grant access, for example: `,
+		code(grantStatement(named || 'QUEUE')),
+	);
+}
+
 // Returns the delay before the next refresh, in milliseconds. To keep the database load under 1% of
 // a core, we wait 200 times as long as the queries took. A cold connection or a busy server
 // inflates that time, so use the fastest of the last four refreshes, or a fixed one-second delay if
@@ -213,14 +249,14 @@ async function refresh() {
 	const { screen, params } = currentRoute();
 	const address = location.hash;
 	resetDatabaseTime();
-	const slowTimer = setTimeout(() => {
-		if (refreshId === latestRefreshId && byId('trouble').hidden)
-			showErrorBanner({ message: 'The server is slow to respond.' });
-	}, SLOW_REFRESH_MS);
+	const isRecovering = accessLost;
 	try {
-		const data = await load(screen, params).finally(() => clearTimeout(slowTimer));
+		if (isRecovering) {
+			await resumeSession();
+			if (!showSession()) return;
+		}
+		const data = await warnIfSlow(load(screen, params), SLOW_SCREEN_MS);
 		if (refreshId !== latestRefreshId) return;
-		if (accessLost) return showDashboard();
 		screenData = { ...data, address };
 		lastUpdatedAt = screenData.at;
 		draw();
@@ -230,9 +266,11 @@ async function refresh() {
 		if (!(error instanceof ApiError)) throw error;
 		if (refreshId !== latestRefreshId) return;
 		if (error.status === 401) {
+			accessLost = true;
+			// The user may already have signed in again in another tab, which shares our cookie.
+			if (!isRecovering) return refresh();
 			if (!mounted) return showSignIn('Your session has ended. Please sign in again.');
 			// Keep trying, because an application that cannot load its sessions also denies access.
-			accessLost = true;
 			showErrorBanner(error);
 			refreshTimer = setTimeout(refresh, RETRY_ACCESS_MS);
 			return;
@@ -243,24 +281,22 @@ async function refresh() {
 		if (invalid && [job, members].includes(screen))
 			return renderScreen(jobNotFound(null, params[0]));
 		if (([403, 404].includes(error.status) || invalid) && !missing) {
-			const forbidden = error.status === 403;
-			const verdict = invalid ? 'Invalid address or filter' : 'Not found';
 			const named = screen === queue ? params[0] : parseQuery(params[0] || params[1]).queue;
 			renderScreen(
 				pageHeader(null, screen.title),
 				h(
 					'section',
 					{ class: 'panel', role: 'alert' },
-					forbidden
+					invalid
 						? emptyState(
-								'notice',
-								`Your role cannot view this page: ${error.message}.`,
-								'A queue owner can grant access, for example: ',
-								code(grantStatement(named || 'QUEUE')),
+								'search',
+								`Invalid address or filter: ${error.message}.`,
+								error.hint,
 							)
-						: emptyState('search', `${verdict}: ${error.message}.`, error.hint),
+						: describeRefusal(error, named),
 				),
 			);
+			showErrorBanner(null);
 			return;
 		}
 		showErrorBanner(
@@ -282,12 +318,16 @@ async function refresh() {
 		);
 }
 
-// Shows the dashboard after a sign-in. If the user may have changed, reload the page to discard
-// whatever any module remembers. Otherwise, keep any warning about an interrupted change.
-function showDashboard() {
-	const viewer = JSON.stringify([session.role, session.database, session.payloads]);
-	if (shownTo && (mounted || shownTo !== viewer)) return location.reload();
+// Shows who is signed in. If the user has changed, returns false and reloads the page, to discard
+// whatever any module remembers. Otherwise, keep any dialog or warning about an interrupted change.
+function showSession() {
+	const viewer = JSON.stringify([session.role, session.database, session.payloads, session.user]);
+	if (shownTo && shownTo !== viewer) {
+		location.reload();
+		return false;
+	}
 	shownTo = viewer;
+	accessLost = false;
 	byId('sign-in').hidden = true;
 	byId('top').hidden = byId('main').hidden = false;
 	byId('database').textContent = escapeInvisible(
@@ -295,6 +335,11 @@ function showDashboard() {
 	);
 	byId('who').textContent = escapeInvisible(session.user?.name ?? session.role);
 	byId('sign-out').hidden = mounted;
+	return true;
+}
+
+function showDashboard() {
+	if (!showSession()) return;
 	byId('main').focus();
 	refresh();
 }

@@ -142,8 +142,8 @@ def test_changes_require_a_session_cookie_csrf_token_and_same_origin(web):
     assert status_of({}) == 403
     assert status_of(ANONYMOUS_HEADERS) == 401
     assert status_of({"Cookie": ops["Cookie"]}) == 403
-    assert status_of({"Cookie": ops["Cookie"], "Jobq-Token": "none"}) == 403
-    assert status_of({"Cookie": ops["Cookie"], "Jobq-Token": app["Jobq-Token"]}) == 403
+    assert status_of({"Cookie": ops["Cookie"], "Jobq-Token": "none"}) == 401
+    assert status_of({"Cookie": ops["Cookie"], "Jobq-Token": app["Jobq-Token"]}) == 401
     assert status_of({"Cookie": "jobq-web-1=" + "0" * 64, **ANONYMOUS_HEADERS}) == 401
     for site in ("cross-site", "same-site", "none"):
         assert status_of({**ops, "Sec-Fetch-Site": site}) == 403

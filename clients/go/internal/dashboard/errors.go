@@ -2,13 +2,19 @@ package dashboard
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"html"
 	"regexp"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
+
+// A Refresh header wouldn't do, because browsers don't reload a URL that has a fragment.
+const reloadScript = "setTimeout(() => location.reload(), 5000)"
 
 // httpError is an error that the dashboard shows to its user.
 type httpError struct {
@@ -22,6 +28,10 @@ type httpError struct {
 var (
 	errDenied = &httpError{status: 403, Code: "28000", Message: "Access denied.",
 		Hint: "Sign in to the application as a user with access to this dashboard."}
+	errAuthorizeFailed = &httpError{status: 503, Code: "08006",
+		Message: "Could not check your access.",
+		Hint: "The database is busy or unreachable, " +
+			"or the application's authorize function has failed."}
 	errNotFound = &httpError{status: 404, Code: "42704",
 		Message: "The dashboard has no such page or function."}
 	errOutcomeUnknown = &httpError{status: 503, Code: "08007",
@@ -50,8 +60,23 @@ func (e *httpError) response(method string) dashboardResponse {
 		body, _ := json.Marshal(e)
 		return newResponse(e.status, "Content-Type", "application/json", body)
 	}
-	body := []byte(e.Message + "\n" + e.Hint)
-	return newResponse(e.status, "Content-Type", "text/plain; charset=utf-8", body)
+	text := e.Message + "\n" + e.Hint
+	if e.status == 503 {
+		return reloadingPage(text)
+	}
+	return newResponse(e.status, "Content-Type", "text/plain; charset=utf-8", []byte(text))
+}
+
+// reloadingPage reports an outage, and reloads itself until the outage is over.
+func reloadingPage(text string) dashboardResponse {
+	body := `<!doctype html><meta name="viewport" content="width=device-width"><title>jobq</title>` +
+		"<p>" + html.EscapeString(text) +
+		"<p>This page reloads every 5 seconds.<script>" + reloadScript + "</script>"
+	response := newResponse(503, "Content-Type", "text/html; charset=utf-8", []byte(body))
+	digest := sha256.Sum256([]byte(reloadScript))
+	response.headers["Content-Security-Policy"] +=
+		"; script-src 'sha256-" + base64.StdEncoding.EncodeToString(digest[:]) + "'"
+	return response
 }
 
 // newResponse builds an error or redirect response. The security headers are hard-coded

@@ -28,7 +28,7 @@ type Mount struct {
 	Source any           // a *pgxpool.Pool or a *sql.DB
 	Slots  chan struct{} // limits the connections in use
 	// Authorize returns the user's name and "read" or "write", or "" to deny the request.
-	Authorize    func(*http.Request) (user, access string)
+	Authorize    func(*http.Request) (user, access string, err error)
 	HidePayloads bool
 	Info, Warn   func(message string, args ...any)
 

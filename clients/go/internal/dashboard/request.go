@@ -20,11 +20,15 @@ var pathPattern = regexp.MustCompile(`^(api/)?[\w.-]{0,100}$`)
 
 func (m *Mount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	call := &dashboardCall{request: r, path: strings.TrimPrefix(r.URL.Path, "/")}
-	call.user, call.access = m.Authorize(r)
+	var err error
+	call.user, call.access, err = m.Authorize(r)
 	fullPath, _, _ := strings.Cut(r.RequestURI, "?")
 	lastSegment := fullPath[strings.LastIndex(fullPath, "/")+1:]
 	var response dashboardResponse
-	if rejected := call.readRequest(w); rejected != nil {
+	if err != nil {
+		m.Warn("dashboard cannot check access: authorize failed", "err", err)
+		response = errAuthorizeFailed.response(r.Method)
+	} else if rejected := call.readRequest(w); rejected != nil {
 		response = rejected.response(r.Method)
 	} else if call.path == "" && lastSegment != "" {
 		// The page's relative URLs need the trailing slash.

@@ -1,6 +1,7 @@
 // Handles a dashboard request, independently of the web framework. The files and statements come
 // from the extension, and tools/web/README.md describes the protocol.
 
+import { createHash } from 'crypto';
 import type { DatabaseError } from 'pg';
 import { WorkerLog, type Logger } from '../client/logger';
 import { checkOptions } from '../db/check-options';
@@ -12,6 +13,8 @@ const PROTOCOL_VERSION = 1;
 const MAX_BODY_BYTES = 1024 * 1024;
 const BODY_TIMEOUT_MS = 30_000;
 const MAX_IDEMPOTENCY_KEYS = 1000;
+// A Refresh header wouldn't do, because browsers don't reload a URL that has a fragment.
+const RELOAD_SCRIPT = 'setTimeout(() => location.reload(), 5000)';
 const ROUTE_LOOKUP_SQL =
 	"SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1";
 const SET_USER_SQL = "SELECT pg_catalog.set_config('jobq_web.user', $1, true)";
@@ -45,7 +48,8 @@ export interface DashboardUser {
 export interface DashboardOptions<Req> {
 	/**
 	 * Identifies the user, and is called for every request. Returning anything other than a valid
-	 * user, or throwing, denies the request with status 403.
+	 * user, or throwing an error whose `status` is 401 or 403, denies the request with status 403.
+	 * Other errors are reported as an outage, with status 503.
 	 */
 	authorize: (
 		request: Req,
@@ -118,6 +122,20 @@ const sanitizeLogLine = (text: string) => text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, 
 
 const requestError = (status: number, message: string, hint?: string) =>
 	new HttpError(status, '08P01', message, hint);
+const deniedError = () =>
+	new HttpError(
+		403,
+		'28000',
+		'Access denied.',
+		'Sign in to the application as a user with access to this dashboard.',
+	);
+const authorizeFailedError = () =>
+	new HttpError(
+		503,
+		'08006',
+		'Could not check your access.',
+		"The database is busy or unreachable, or the application's authorize function has failed.",
+	);
 const notFoundError = () =>
 	new HttpError(404, '42704', 'The dashboard has no such page or function.');
 const outcomeUnknownError = () =>
@@ -159,12 +177,25 @@ async function readBody(request: HttpRequest): Promise<string> {
 	return text + decoder.decode();
 }
 
+// Returns a page that reports an outage, and reloads itself until the outage is over.
+function reloadingPage(text: string): HttpResponse {
+	const digest = createHash('sha256').update(RELOAD_SCRIPT).digest('base64');
+	const headers = { ...SECURITY_HEADERS, 'Content-Type': 'text/html; charset=utf-8' };
+	headers['Content-Security-Policy'] += `; script-src 'sha256-${digest}'`;
+	const body =
+		'<!doctype html><meta name="viewport" content="width=device-width"><title>jobq</title>' +
+		`<p>${text.replaceAll('&', '&amp;').replaceAll('<', '&lt;')}` +
+		`<p>This page reloads every 5 seconds.<script>${RELOAD_SCRIPT}</script>`;
+	return { status: 503, headers, body };
+}
+
 function errorResponse({ method }: HttpRequest, error: HttpError): HttpResponse {
 	const { status, code, message, detail, hint } = error;
 	const [type, body] =
 		method === 'POST'
 			? ['application/json', JSON.stringify({ code, message, detail, hint })]
 			: ['text/plain; charset=utf-8', `${message}\n${hint ?? ''}`];
+	if (method !== 'POST' && status === 503) return reloadingPage(body);
 	return { status, headers: { ...SECURITY_HEADERS, 'Content-Type': type }, body };
 }
 
@@ -233,19 +264,17 @@ export class DashboardMount<Req> {
 				if (typeof name === 'string' && name && ['read', 'write'].includes(access)) {
 					return { name, access };
 				}
-				throw new TypeError("authorize must return { name, access: 'read' | 'write' }");
+				this.#log.write('warn', "authorize must return { name, access: 'read' | 'write' }");
 			}
 		} catch (err) {
+			const status = (err as { status?: unknown } | null)?.status;
+			if (status === 401 || status === 403) throw deniedError();
 			// The error may contain text from the request, so sanitize it to prevent log injection.
 			const reason = sanitizeLogLine(errorText(err));
-			this.#log.write('warn', `dashboard request denied because authorize failed: ${reason}`);
+			this.#log.write('warn', `dashboard cannot check access: authorize failed: ${reason}`);
+			throw authorizeFailedError();
 		}
-		throw new HttpError(
-			403,
-			'28000',
-			'Access denied.',
-			'Sign in to the application as a user with access to this dashboard.',
-		);
+		throw deniedError();
 	}
 
 	async #run(call: DashboardCall, query: Query): Promise<HttpResponse> {

@@ -25,8 +25,15 @@ func must[T any](value T, err error) T {
 }
 
 func authorize(r *http.Request) (user jobq.DashboardUser, err error) {
-	err = json.Unmarshal([]byte(must(url.PathUnescape(must(r.Cookie("user")).Value))), &user)
-	return user, err
+	cookie, err := r.Cookie("user")
+	if err != nil {
+		return user, err
+	}
+	text := []byte(must(url.PathUnescape(cookie.Value)))
+	if err := json.Unmarshal(text, &user); !json.Valid(text) {
+		return user, err
+	}
+	return user, nil
 }
 
 func serve[Pool *pgxpool.Pool | *sql.DB](pool Pool, hold func()) {

@@ -11,7 +11,11 @@ const pool = new pg.Pool({ max: 4, types }).on('error', () => {});
 const express = require(kind === 'express4' ? 'express4' : 'express');
 const app = express();
 
-const userOf = (cookie) => JSON.parse(decodeURIComponent(/user=([^;]*)/.exec(cookie)[1]));
+function userOf(cookie) {
+	const user = /user=([^;]*)/.exec(cookie)?.[1];
+	if (!user) throw Object.assign(new Error('Unauthorized'), { status: 401 });
+	return JSON.parse(decodeURIComponent(user));
+}
 
 // Calls a Fetch-style handler as Next.js does, which includes removing a trailing slash.
 function likeNext(handler) {

@@ -2,7 +2,8 @@
 
 Every application has a pool of four connections and mounts the dashboard twice: at /admin/jobs, and
 at /hidden with payloads hidden. Its authorize callback parses the "user" cookie as JSON, and throws
-if it can't. Requesting /hold calls the SQL function hold() on a pooled connection.
+if it can't. Without that cookie, it throws its framework's usual error for a signed-out user.
+Requesting /hold calls the SQL function hold() on a pooled connection.
 """
 
 import contextlib

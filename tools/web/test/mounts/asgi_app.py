@@ -10,7 +10,7 @@ from urllib.parse import unquote
 import asyncpg
 import jobq
 import uvicorn
-from fastapi import FastAPI
+from fastapi import FastAPI, HTTPException
 from fastapi.middleware.cors import CORSMiddleware
 from psycopg import ClientCursor
 from psycopg.rows import dict_row
@@ -59,6 +59,8 @@ async def lifespan(app):
 
 
 def authorize(request):
+    if "user" not in request.cookies:
+        raise HTTPException(401)
     return json.loads(unquote(request.cookies["user"]))
 
 

@@ -9,6 +9,7 @@ import django
 import uvicorn
 from django.conf import settings
 from django.core.asgi import get_asgi_application
+from django.core.exceptions import PermissionDenied
 from django.core.servers.basehttp import run
 from django.core.wsgi import get_wsgi_application
 from django.db import connection
@@ -38,6 +39,8 @@ django.setup()
 
 
 def authorize(request):
+    if "user" not in request.COOKIES:
+        raise PermissionDenied
     if "Load-Session" in request.headers:
         connection.ensure_connection()
     return json.loads(unquote(request.COOKIES["user"]))

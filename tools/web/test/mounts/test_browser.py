@@ -4,7 +4,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
-from application import READER, WRITER
+from application import READER, WRITER, receive
 from browser import until
 
 
@@ -46,6 +46,38 @@ def test_dashboard_works_in_a_browser_until_the_login_expires(app, page):
     assert not page.find_all("textbox", "Password")
     page.set_cookie(app.origin, READER["Cookie"])
     page.get("button", "Grace")
+
+
+@pytest.mark.mounts("asgi-url")
+def test_outage_keeps_an_open_dialog_and_a_reload_recovers(app, page):
+    url = open_as(app, page, WRITER)
+    page.show(url, f"job/{app.dead_job}")
+    page.click("Edit payload")
+    page.fill("Payload", "typed")
+    page.set_cookie(app.origin, "user=throws")
+    page.get("alert", "The database is busy or unreachable")
+    page.clear_cookies()
+    page.get("alert", "Your login has expired")
+    page.set_cookie(app.origin, WRITER["Cookie"])
+    page.wait_until_gone("alert", "Showing data from")
+    assert page.get("textbox", "Payload").get_property("value") == "typed"
+
+    page.set_cookie(app.origin, "user=throws")
+    page.driver.refresh()
+    page.wait_for_text("This page reloads")
+    page.set_cookie(app.origin, WRITER["Cookie"])
+    page.get("button", "Edit payload")
+
+
+@pytest.mark.mounts("django-wsgi")
+def test_waiting_for_a_connection_is_reported_before_it_times_out(app, page):
+    open_as(app, page, WRITER)
+    with app.blocking_hold_calls():
+        holders = [app.send("/hold") for _ in range(4)]
+        page.get("alert", "No response yet. The database is busy or unreachable.")
+    for client in holders:
+        receive(client, 200)
+    page.wait_until_gone("alert", "busy or unreachable")
 
 
 @pytest.mark.mounts("express5")

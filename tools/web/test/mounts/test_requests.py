@@ -1,5 +1,7 @@
 """Checks that every mount handles valid and malicious HTTP requests in the same way."""
 
+import base64
+import hashlib
 import json
 import re
 from urllib.parse import urljoin
@@ -66,9 +68,19 @@ def test_access_is_denied_unless_authorize_returns_a_valid_user(app):
     users += [
         {"name": "Ada", "access": access} for access in ("admin", True, ["write"], "__proto__")
     ]
-    for headers in *map(as_user, users), {"Cookie": None}, {"Cookie": "user=throws"}:
+    for headers in *map(as_user, users), {"Cookie": None}:
         assert app.expect(403, "api/enqueue", MAIL, headers).json["code"] == "28000"
         assert app.expect(403, "app.js", None, headers).text.startswith("Access denied.")
+    assert app.job_count() == before
+
+
+def test_failing_authorize_is_reported_as_an_outage(app):
+    before, headers = app.job_count(), {"Cookie": "user=throws"}
+    assert app.expect(503, "api/enqueue", MAIL, headers).json["code"] == "08006"
+    page = app.expect(503, "index.html", None, headers)
+    script = re.search("busy or unreachable.*<script>(.*reload.*)</script>", page.text)[1]
+    digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
+    assert f"script-src 'sha256-{digest}'" in page.headers["Content-Security-Policy"]
     assert app.job_count() == before
     assert "authorize failed" in app.log()
 
@@ -226,7 +238,7 @@ def test_hidden_payloads_cannot_be_read_or_searched(app):
 def test_audit_log_omits_payloads_and_escapes_newlines(app):
     user = as_user({"name": 'Eve"\nforged\u2028forged 李', "access": "write"})
     values = MAIL | {"payload": '"unlogged"', "note": "\nforged\x85forged"}
-    app.expect(403, "api/enqueue", values, {"Cookie": "user=x%0Aforged"})
+    app.expect(503, "api/enqueue", values, {"Cookie": "user=x%0Aforged"})
     app.expect(200, "api/enqueue", values, user)
     line = r'dashboard change:? user="Eve\\".*李" function=enqueue status=200 arguments=.*mail'
     until(lambda: re.search(line, app.log()), "the change is not logged")
@@ -312,7 +324,8 @@ def test_mount_recovers_from_a_database_outage(app):
         try:
             app.sessions("true", "count(pg_terminate_backend(pid))")
             assert "may or may not" in receive(client, 503).text
-            app.expect(503, "api/queues", {})
+            clients = app.send("api/queues", {}), app.send("index.html")
+            assert ["reloads" in receive(c, 503).text for c in clients] == [False, True]
         finally:
             run_as_superuser(f'ALTER DATABASE "{app.name}" ALLOW_CONNECTIONS true')
     assert_recovered(app)

@@ -1,10 +1,13 @@
 """Tests the dashboard with Django's authentication. See tools/web/test/mounts for other tests."""
 
+import base64
+import hashlib
+import re
 from unittest import mock
 
 from django.contrib import admin
-from django.contrib.auth.models import User
-from django.db import OperationalError
+from django.contrib.auth.models import Permission, User
+from django.db import OperationalError, connection
 from django.test import Client, TestCase, modify_settings, override_settings
 from django.urls import path, reverse
 from django.utils.html import strip_tags
@@ -54,7 +57,39 @@ class Dashboard(TestCase):
         outage = mock.patch("django.contrib.auth.get_user", side_effect=OperationalError("host"))
         with outage:
             response = self.client.post("/admin/jobq-dashboard/api/me")
-        self.assertContains(response, "The database is busy or unreachable.", status_code=503)
+        self.assertContains(response, "The database is busy or unreachable", status_code=503)
+
+    def test_browser_takes_the_url_fragment_through_the_login(self):
+        response = self.client.get("/admin/jobq-dashboard/", headers={"Accept": "text/html"})
+        link = 'href="/admin/login/?next=%2Fadmin%2Fjobq-dashboard%2F"'
+        self.assertContains(response, link, status_code=403)
+        script = re.search(rb"<script>(.*location.hash.*)</script>", response.content)[1]
+        digest = base64.b64encode(hashlib.sha256(script).digest()).decode()
+        self.assertIn(f"'sha256-{digest}'", response["Content-Security-Policy"])
+
+    def test_admin_pages_link_to_the_dashboard_only_if_it_admits_the_user(self):
+        staff = User.objects.create_user("staff", is_staff=True)
+        staff.user_permissions.add(Permission.objects.get(codename="view_job"))
+        self.client.force_login(staff)
+        self.assertNotContains(self.client.get("/admin/jobq/job/"), "Open the dashboard")
+
+    def test_admin_pages_show_other_payloads_and_missing_ones(self):
+        self.client.force_login(User.objects.create_superuser("ada"))
+        done = echo.enqueue(1)
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT jobq.alter_queue('default', keep_payload => false)")
+            run_tasks()
+            cursor.execute("""SELECT jobq.enqueue('default', '{"text": "hello"}')""")
+            [own] = cursor.fetchone()
+        self.assertContains(self.client.get(f"/admin/jobq/job/{done.id}/"), "were not retained")
+        self.assertContains(self.client.get(f"/admin/jobq/job/{own}/"), "hello")
+
+    def test_search_finds_a_task_whatever_the_order_of_its_arguments(self):
+        tasks = [echo.enqueue(value) for value in ({"a": 7, "bb": 1}, {"bb": "\0", "a": 7})]
+        found = "SELECT job_id::text FROM jobq.list_jobs('default', has => %s)"
+        with connection.cursor() as cursor:
+            cursor.execute(found, ['{"args": [{"a": 7}]}'])
+            self.assertEqual(cursor.fetchall(), [(task.id,) for task in tasks])
 
     def test_admin_pages_mask_and_hide_what_the_dashboard_does(self):
         self.client.force_login(User.objects.create_superuser("ada"))
@@ -62,6 +97,7 @@ class Dashboard(TestCase):
         run_tasks()
         script = self.client.get("/admin/jobq/job/mask.js")
         self.assertContains(script, "export function masked(")
+        self.assertContains(script, "export function unwrapped(")
         pages = {f"{done.id}/": "hunter2", f"{dead.id}/": "by zero"}
         pages["?queue=default&state=dead"] = "by zero"
         for page, secret in pages.items():

@@ -6,6 +6,8 @@ The files and statements come from the extension, and tools/web/README.md descri
 import base64
 import collections
 import dataclasses
+import hashlib
+import html
 import json
 import logging
 import re
@@ -21,6 +23,8 @@ PROTOCOL_VERSION = 1
 MAX_BODY_BYTES = 1024 * 1024
 _MAX_CONNECTIONS = 2
 _MAX_IDEMPOTENCY_KEYS = 1000
+# A Refresh header wouldn't do, because browsers don't reload a URL that has a fragment.
+_RELOAD_SCRIPT = "setTimeout(() => location.reload(), 5000)"
 _ROUTE_LOOKUP_SQL = (
     "SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1"
 )
@@ -45,6 +49,12 @@ _DENIED = (
     "28000",
     "Access denied.",
     "Sign in to the application as a user with access to this dashboard.",
+)
+_AUTHORIZE_FAILED = (
+    503,
+    "08006",
+    "Could not check your access.",
+    "The database is busy or unreachable, or the application's authorize function has failed.",
 )
 _NOT_FOUND = (404, "42704", "The dashboard has no such page or function.")
 _TOO_LARGE = (413, "08P01", "The request is larger than 1 MB.")
@@ -76,6 +86,15 @@ class Response(NamedTuple):
     body: bytes = b""
 
 
+def script_page(status: int, content: str, script: str) -> Response:
+    """Returns a page with this HTML content, which may run only the given script."""
+    digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
+    headers = SECURITY_HEADERS | {"Content-Type": "text/html; charset=utf-8"}
+    headers["Content-Security-Policy"] += f"; script-src 'sha256-{digest}'"
+    head = '<!doctype html><meta name="viewport" content="width=device-width"><title>jobq</title>'
+    return Response(status, headers, f"{head}{content}<script>{script}</script>".encode())
+
+
 @dataclasses.dataclass(eq=False)
 class HttpError(Exception):
     status: int
@@ -90,6 +109,9 @@ class HttpError(Exception):
             content_type, body = "application/json", json.dumps(fields)
         else:
             content_type, body = "text/plain; charset=utf-8", f"{self.message}\n{self.hint or ''}"
+            if self.status == 503:
+                content = f"<p>{html.escape(body)}<p>This page reloads every 5 seconds."
+                return script_page(self.status, content, _RELOAD_SCRIPT)
         return Response(
             self.status, SECURITY_HEADERS | {"Content-Type": content_type}, body.encode()
         )
@@ -177,7 +199,7 @@ class DashboardMount:
         return self._logger or logging.getLogger("jobq.dashboard")
 
     def require_user(self, result: object) -> DashboardUser:
-        """Returns the authorized user, or raises HttpError 403.
+        """Returns the authorized user, or raises HttpError 403 or 503.
 
         `result` is the value that `authorize` returned or the exception that it raised.
         """
@@ -186,18 +208,16 @@ class DashboardMount:
                 return {"name": name, "access": "write" if access == "write" else "read"}
             case None | False:
                 pass
+            case Exception(status_code=401 | 403):  # such as Starlette's HTTPException
+                pass
             case Exception():
-                self._log.warning("dashboard request denied because authorize failed: %r", result)
+                self._log.warning("dashboard cannot check access: authorize failed: %r", result)
+                raise HttpError(*_AUTHORIZE_FAILED)
             case _:
                 self._log.warning(
                     'authorize must return {"name": ..., "access": "read" or "write"}, or None'
                 )
         raise HttpError(*_DENIED)
-
-    def unavailable(self, error: Exception) -> HttpError:
-        """Logs a connection error that `authorize` raised, and returns the error to report."""
-        self._log.warning("dashboard cannot reach the database: %r", error)
-        return HttpError(*_UNAVAILABLE)
 
     def submit(self, call: DashboardCall, run: Callable[[QueryPlan], None]) -> Future[Response]:
         """Queues a call on the thread pool. `run` must execute a query plan in a transaction.

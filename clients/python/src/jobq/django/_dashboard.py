@@ -9,9 +9,11 @@ from urllib.parse import unquote, urlencode
 
 from asgiref.sync import async_to_sync
 from django.apps import apps
-from django.db import DEFAULT_DB_ALIAS, InterfaceError, OperationalError, connections, transaction
+from django.core.exceptions import PermissionDenied
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import NoReverseMatch, get_script_prefix, include, re_path, resolve, reverse
+from django.utils.html import format_html
 from django.views.decorators.csrf import csrf_exempt
 
 from .._dashboard import pool
@@ -23,14 +25,32 @@ from .._dashboard.mount import (
     DashboardUser,
     HttpError,
     Response,
+    script_page,
 )
 
 _mounts: list[DashboardMount] = []  # complete once Django has loaded the URLconf
+
+# The URL fragment selects the dashboard's screen. Only the browser knows it, and the login form
+# would drop it, so this script appends it to the "next" parameter.
+_LOGIN_SCRIPT = "location.replace(document.links[0].href + encodeURIComponent(location.hash))"
 
 
 def hides_payloads() -> bool:
     """Returns True if any of the project's dashboards hides payloads."""
     return any(mount.hide_payloads for mount in _mounts)
+
+
+def _view_at(url: str) -> Any:
+    return resolve("/" + unquote(url).removeprefix(get_script_prefix())).func
+
+
+def dashboard_url(request: Any) -> str | None:
+    """Returns the dashboard's URL, or None if there is no dashboard or it would deny this user."""
+    with contextlib.suppress(NoReverseMatch, HttpError):
+        url: str = reverse("jobq-dashboard")
+        _view_at(url).require_user(request)
+        return url
+    return None
 
 
 def _admin_site_admits(request: Any) -> bool:
@@ -45,7 +65,7 @@ def _admin_site_admits(request: Any) -> bool:
     except NoReverseMatch:
         site = admin.site
     else:
-        site = resolve("/" + unquote(url).removeprefix(get_script_prefix())).func.admin_site
+        site = _view_at(url).admin_site
     return bool(site.has_permission(request))
 
 
@@ -55,12 +75,17 @@ def _authorize_superusers(request: Any) -> DashboardUser | None:
     return None
 
 
-def _redirect_to_login(request: Any) -> HttpResponseRedirect | None:
+def _redirect_to_login(request: Any) -> HttpResponse | None:
     """Returns a redirect to the admin's login page, if there is one and the user is signed out."""
     with contextlib.suppress(NoReverseMatch):
         if hasattr(request, "user") and request.user.is_anonymous:
             query = urlencode({"next": request.get_full_path()})
-            return HttpResponseRedirect(f"{reverse('admin:login')}?{query}")
+            url = f"{reverse('admin:login')}?{query}"
+            if "text/html" not in request.headers.get("Accept", ""):
+                return HttpResponseRedirect(url)
+            link = format_html('<a href="{}">Log in</a>', url)
+            status, headers, body = script_page(403, link, _LOGIN_SCRIPT)
+            return HttpResponse(body, status=status, headers=headers)
     return None
 
 
@@ -80,9 +105,10 @@ def dashboard(
             connections at once, outside the request's transaction. It releases the request's own
             connection after `authorize`, as Django would at the end of the request.
         authorize: Called for every request with the `HttpRequest`, and can be async. Returns a
-            `jobq.DashboardUser`. Any other result, or an exception, denies the request with status
-            403, but a database outage gives 503. By default, only active superusers whom the admin
-            site also admits have access, and they can make changes.
+            `jobq.DashboardUser`. Any other result, or `PermissionDenied`, denies the request with
+            status 403. Other exceptions are reported as an outage, with status 503. By default,
+            only active superusers whom the admin site also admits have access, and they can make
+            changes. The admin's Jobs pages also call it, to decide whether to show their link.
         hide_payloads: Hides payloads, headers, results, progress, logs and error messages, and
             disables searching them. The admin's Jobs pages then hide them too.
         logger: Receives errors, and a warning for each change. Defaults to the logger named
@@ -108,15 +134,18 @@ def dashboard(
         finally:
             connection.close_if_unusable_or_obsolete()
 
-    def serve(request: Any, path: str) -> Response:
+    def require_user(request: Any) -> DashboardUser:
         try:
             is_async = inspect.iscoroutinefunction(authorize)
             result = (async_to_sync(authorize) if is_async else authorize)(request)
-        except (OperationalError, InterfaceError) as error:
-            raise mount.unavailable(error) from None
+        except PermissionDenied:
+            result = None
         except Exception as error:
             result = error
-        call = DashboardCall(mount.require_user(result), request.method, path, request.headers)
+        return mount.require_user(result)
+
+    def serve(request: Any, path: str) -> Response:
+        call = DashboardCall(require_user(request), request.method, path, request.headers)
         call.validate()
         # Release the connection that was used to load the user. Otherwise, waiting requests could
         # exhaust the pool and leave no connections for the dashboard's threads.
@@ -145,6 +174,7 @@ def dashboard(
             status, headers, body = error.response(request.method)
         return HttpResponse(body, status=status, headers=headers)
 
+    view.require_user = require_user  # for dashboard_url()
     for alias in connections:
         view = transaction.non_atomic_requests(alias)(view)
     return include(

@@ -12,21 +12,28 @@ from django.template.response import TemplateResponse
 from django.urls import path
 
 from .._client.manage_jobs import get_job
-from .._db.json import unpack
 from ._backend import Backend
-from ._dashboard import hides_payloads
+from ._dashboard import dashboard_url, hides_payloads
 from .apps import has_extension
 from .models import Job
 
 COUNTED_STATES = ("ready", "delayed", "active", "dead")  # counts come from jobq.queues
 STATES = (*COUNTED_STATES, "pending", "suspended", "completed", "cancelled", "expired")
 
-# Appended to the dashboard's secrets.js, so that both mask the same secrets. An element stays empty
-# until this has run. data-column is the dashboard's name for that kind of text.
+# Appended to the dashboard's secrets.js and wrapped.js, so that both show and mask the same. An
+# element stays empty until this has run. data-column is the dashboard's name for that kind of text.
 _MASK_SCRIPT = b"""
 for (const element of document.querySelectorAll('[data-column]')) {
-    const { column, text } = element.dataset;
+    const { column, text: stored } = element.dataset;
+    const isJson = ['payload', 'result'].includes(column);
+    const text = isJson ? unwrapped(stored, column === 'result') : stored;
     element.textContent = masked({ [column]: text })[column];
+    if (element.matches('pre') && element.textContent !== text) {
+        const show = Object.assign(document.createElement('button'), { className: 'button' });
+        show.append('Show');
+        show.onclick = () => element.replaceChildren(text);
+        element.append('\\n', show);
+    }
 }
 """
 
@@ -46,7 +53,7 @@ def _databases() -> list[str]:
 
 
 def _pretty_json(stored: Any) -> str:
-    return json.dumps(unpack(stored), indent=2, ensure_ascii=False)
+    return json.dumps(stored, indent=4, ensure_ascii=False)
 
 
 @admin.register(Job)
@@ -80,13 +87,14 @@ class JobAdmin(admin.ModelAdmin):
 
     def _render_page(self, request: Any, template: str, **context: Any) -> TemplateResponse:
         request.current_app = self.admin_site.name
-        context = {**self.admin_site.each_context(request), "opts": self.opts, **context}
+        context |= {"opts": self.opts, "dashboard": dashboard_url(request)}
+        context = self.admin_site.each_context(request) | context
         return TemplateResponse(request, f"admin/jobq/{template}.html", context)
 
     def _script_view(self, request: Any) -> HttpResponse:
-        sql = "SELECT content FROM jobq._dashboard() WHERE path = 'secrets.js'"
-        [row] = _query_rows(self._selected_database(request), sql)
-        script = bytes(row["content"]) + _MASK_SCRIPT
+        sql = "SELECT content FROM jobq._dashboard() WHERE path IN ('secrets.js', 'wrapped.js')"
+        rows = _query_rows(self._selected_database(request), sql)
+        script = b"".join(row["content"] for row in rows) + _MASK_SCRIPT
         return HttpResponse(script, content_type="text/javascript; charset=utf-8")
 
     def _list_view(self, request: Any) -> TemplateResponse:
@@ -137,6 +145,9 @@ class JobAdmin(admin.ModelAdmin):
         fields = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
         fields += ["enqueued_at", "run_at", "started_at", "finished_at"]
         texts = [("Arguments", "payload", _pretty_json(job.payload))]
+        sql = "SELECT 1 FROM jobq.job(%s) WHERE payload IS NULL"  # as opposed to a JSON null
+        if job.payload is None and _query_rows(database, sql, str(job_id)):
+            texts = [("Arguments", "message", "The arguments were not retained.")]
         sql = "SELECT command FROM jobq.commands WHERE job_id = %s"
         for row in _query_rows(database, sql, str(job_id)):
             texts.insert(0, ("SQL command", "sql", row["command"]))
