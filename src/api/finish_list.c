@@ -77,7 +77,7 @@ record_ability(const FinishRequest *request, JobTables *tables, QueueInfo *queue
 
 	if (queue->slot && (lacks || (queue->slot->num_unrunnable_names > 0 && !is_unstarted(request))))
 		unrunnable_names_record(queue->slot, slot_text(job, Anum_job_name), attempt->worker, lacks,
-								tables->now);
+								request->lacks == LACKS_HANDLER, tables->now);
 }
 
 /*

@@ -182,6 +182,7 @@ launch_commands(void)
 			capacity.nrunning_one_offs += is_one_off;
 		}
 	}
+	command_slot_record_usage(&capacity);
 	list_free_deep(demands);
 	return clock_now() + RETRY_DELAY_USECS;
 }

@@ -11,17 +11,23 @@
 
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
+#include "utils/timestamp.h"
 
 #include "base/guc.h"
 #include "cache/spi.h"
 #include "monitoring/explain_commands.h"
+#include "monitoring/queue_stats.h"
 #include "shmem/executor_slots.h"
 
-/* Report the limit, if any, that keeps another of the queue's commands from starting. */
+/*
+ * Report the limit, if any, that keeps another of the queue's commands from starting. A limit that
+ * was full a moment ago counts, since the launcher takes that long to start the next command.
+ */
 void
 explain_command_capacity(ReasonList *list, const QueueInfo *queue)
 {
 	CommandCapacity capacity = command_slot_capacity();
+	TimestampTz cutoff = GetCurrentTimestamp() - NEXT_CLAIM_GRACE_USECS;
 	const char *advice =
 		capacity.limit < jobq_max_commands
 			? psprintf("max_worker_processes (%d) is too low for jobq.max_commands (%d). Raise it"
@@ -34,11 +40,12 @@ explain_command_capacity(ReasonList *list, const QueueInfo *queue)
 		reason_add(list, "handler_concurrency",
 				   "The command in queue \"%s\" is still running, and its runs never overlap.",
 				   queue->name);
-	else if (capacity.nrunning >= capacity.limit)
+	else if (capacity.nrunning >= capacity.limit || capacity.full_at > cutoff)
 		reason_add(list, "max_commands", "The server has reached its limit of %d SQL commands. %s",
 				   capacity.limit, advice);
 	else if (queue->commands == COMMANDS_ONE_OFF &&
-			 capacity.nrunning_one_offs >= capacity.one_off_limit)
+			 (capacity.nrunning_one_offs >= capacity.one_off_limit ||
+			  capacity.one_offs_full_at > cutoff))
 		reason_add(list, "max_commands",
 				   "Commands from enqueue_sql() are using their half of the server's limit of %d."
 				   " %s",

@@ -21,6 +21,7 @@
 #include "base/clock.h"
 #include "base/counters.h"
 #include "base/guc.h"
+#include "base/minmax.h"
 #include "cache/handler_cache.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
@@ -155,21 +156,36 @@ explain_group_cool_down(ReasonList *list, const char *queue, const char *group_k
 
 /*
  * Report which queue limit, if any, is preventing more jobs from starting. If grace_usecs is not 0,
- * also report a limit that did so that long ago.
+ * also report a limit that did so that long ago, and ignore a rate limit that no worker waits for.
  */
 void
 explain_limits(ReasonList *list, QueueInfo *queue, int64 grace_usecs)
 {
+	TimestampTz now = clock_now();
+	TimestampTz next_start;
+	bool is_full;
+	bool has_capacity;
+	bool was_throttled;
+
 	/*
 	 * Check the concurrency limit in two ways. Only the counts in shared memory include in-flight
-	 * claims, but they are unavailable for a while after a restart.
+	 * claims, but they are unavailable for a while after a restart. Throttling can end or begin
+	 * while we look, so check for it both before and after.
 	 */
-	bool has_capacity = limit_has_capacity(queue) && !limit_concurrency_reached(queue);
-	TimestampTz next_start = limit_next_start_time(queue);
-	TimestampTz now = clock_now();
-
-	if (has_capacity &&
-		!rate_was_recently_throttled(queue, Max(grace_usecs, RATE_RECENT_THROTTLE_USECS)))
+	rate_load_state(queue);
+	next_start = limit_next_start_time(queue);
+	is_full = limit_concurrency_reached(queue);
+	has_capacity = limit_has_capacity(queue) && !is_full;
+	was_throttled =
+		rate_was_recently_throttled(queue, Max(grace_usecs, RATE_RECENT_THROTTLE_USECS));
+	next_start = max_int64(next_start, limit_next_start_time(queue));
+	if (grace_usecs > 0 && rate_outpaces_workers(queue) && !limit_in_cool_down(queue))
+	{
+		has_capacity = !is_full;
+		next_start = DT_NOBEGIN;
+		was_throttled = false;
+	}
+	if (has_capacity && !was_throttled && next_start <= now)
 	{
 		if (grace_usecs == 0 || !limit_was_full_since(queue, now - grace_usecs))
 			return;
@@ -182,7 +198,7 @@ explain_limits(ReasonList *list, QueueInfo *queue, int64 grace_usecs)
 		reason_set_fix(list, "resume_queue",
 					   reason_format_args("{\"queue\": %s}", reason_quote_json(queue->name)));
 	}
-	else if (next_start > now || has_capacity || queue->concurrency == 0)
+	else if (next_start > now || (was_throttled && !is_full) || queue->concurrency == 0)
 	{
 		reason_add(list, "rate_limit",
 				   "Queue \"%s\" has reached its rate limit and is throttled until %s.",

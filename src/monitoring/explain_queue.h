@@ -11,9 +11,6 @@
 /* If a queue hasn't been polled for this long, we assume that it has no worker. */
 #define NO_WORKER_THRESHOLD_USECS (60 * USECS_PER_SEC)
 
-/* A busy worker claims its next job well within this time after finishing one. */
-#define NEXT_CLAIM_GRACE_USECS (2 * USECS_PER_SEC)
-
 extern void explain_server(ReasonList *list);
 extern void explain_pause(ReasonList *list, const QueueInfo *queue);
 extern void explain_group_pause(ReasonList *list, int32 queue_id, const char *queue,

@@ -54,6 +54,8 @@ typedef struct OldestJobSearch
 	Snapshot snapshot;
 	QueueStats *stats;
 	bool waiting_on_group; /* the current job is waiting behind other jobs in its group */
+	char *group_key;       /* group of the oldest job so far, or NULL */
+	int ntickets;          /* lower bound on the queue's ready tickets; exact for a lone group */
 	int64 oldest_seq;      /* the smallest group_seq found in the queue so far */
 } OldestJobSearch;
 
@@ -97,9 +99,9 @@ update_oldest_job(OldestJobSearch *search, Ticket *ticket)
 	stats->oldest_ready_at = store_ready_since(ticket, search->job_slot);
 	group_key = slot_text(search->job_slot, Anum_job_group_key);
 	stats->oldest_rate_limited = group_key && group_is_rate_limited(search, group_key);
-	stats->oldest_group_key = group_key && (search->waiting_on_group || stats->oldest_rate_limited)
-								  ? text_to_cstring(group_key)
-								  : NULL;
+	search->group_key = group_key ? text_to_cstring(group_key) : NULL;
+	stats->oldest_group_key =
+		search->waiting_on_group || stats->oldest_rate_limited ? search->group_key : NULL;
 }
 
 /*
@@ -247,6 +249,9 @@ search_range(OldestJobSearch *search, int lane, int priority, int64 lo, int64 hi
 	found = store_scan_next(&scan);
 	if (found)
 		store_ticket_read(TABLE_READY, scan.slot, &ticket);
+	search->ntickets += found;
+	if (found && ticket.group_id > 0 && search->ntickets == 1)
+		search->ntickets += store_scan_next(&scan);
 	store_scan_end(&scan);
 	if (found && start >= 0)
 		stats->cursor_distance = Max(stats->cursor_distance, ticket.seq - start);
@@ -292,6 +297,25 @@ search_lane(OldestJobSearch *search, int lane)
 }
 
 /*
+ * Is the oldest job's group merely between two of its jobs? It then has a ticket for a moment. If
+ * there are no others, workers are keeping up, and the job has been waiting for its group.
+ */
+static bool
+group_is_between_jobs(const OldestJobSearch *search)
+{
+	QueueSlot *slot = search->stats->queue->slot;
+	TimestampTz cutoff = clock_now() - NEXT_CLAIM_GRACE_USECS;
+	TimestampTz last_finish_at;
+
+	if (search->group_key == NULL || search->ntickets > 1 || slot == NULL)
+		return false;
+	SpinLockAcquire(&slot->mutex);
+	last_finish_at = slot->last_finish_at;
+	SpinLockRelease(&slot->mutex);
+	return search->stats->oldest_ready_at < cutoff && cutoff < last_finish_at;
+}
+
+/*
  * For each of n queues, find the oldest ready job and measure how far a claim has to scan to reach
  * a ticket. The results are stored in the QueueStats.
  *
@@ -322,10 +346,14 @@ oldest_job_find(QueueStats *stats, int n, TimestampTz cutoff)
 		search.snapshot = store_get_snapshot();
 		search.oldest_seq = PG_INT64_MAX;
 		search.waiting_on_group = false;
+		search.group_key = NULL;
+		search.ntickets = 0;
 		for (int lane = 0; lane < NUM_LANES; lane++)
 			search_lane(&search, lane);
 		if (search.stats->counts[COUNT_GROUPS] > 0 && search.stats->oldest_ready_at > cutoff)
 			search_groups(&search);
+		if (group_is_between_jobs(&search))
+			search.stats->oldest_group_key = search.group_key;
 		store_release_snapshot(search.snapshot);
 	}
 	ExecDropSingleTupleTableSlot(search.job_slot);

@@ -196,6 +196,74 @@ report_unrunnable_jobs(ProblemScan *scan, const UnrunnableJobs *jobs, const char
 	}
 }
 
+/* Has this name lacked a handler for min_wait, on a worker that is still running? */
+static bool
+is_still_lacking(const ProblemScan *scan, const UnrunnableName *seen)
+{
+	return seen->no_handler_since != 0 && scan->now - seen->no_handler_since >= scan->min_wait &&
+		   find_running_worker(scan, seen->released);
+}
+
+/*
+ * If only some workers lack a handler, the others keep finishing the flagged jobs, so at times
+ * there are none. Look for such names among the queue's first 1,000 jobs. "flagged" holds the
+ * names that the caller has diagnosed.
+ */
+static void
+check_unflagged_jobs(ProblemScan *scan, const QueueStats *stats, const UnrunnableJobs *flagged,
+					 uint64 nflagged)
+{
+	static SpiStatement query = {
+		.sql = "SELECT j.name, count(*) FILTER (WHERE p.token IS NULL), min(j.created)"
+			   " FROM jobq_internal.job_page($1, 'all',"
+			   " NULL, NULL, NULL, NULL, NULL, NULL, 1000, NULL, NULL, NULL, NULL, NULL, NULL) p"
+			   " CROSS JOIN LATERAL (SELECT name, created FROM jobq_internal.job"
+			   " WHERE id = p.job_id OFFSET 0) j GROUP BY 1",
+		.expected = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	QueueSlot *slot = stats->queue->slot;
+	Datum id = Int32GetDatum(stats->queue->id);
+	UnrunnableName names[MAX_UNRUNNABLE_NAMES];
+	int nnames = unrunnable_names_read(slot, names);
+	UnrunnableJobs found[MAX_UNRUNNABLE_NAMES];
+	int nfound = 0;
+	List *wanted = NIL; /* name hashes */
+	uint64 n;
+
+	for (int i = 0; i < nnames; i++)
+		if (is_still_lacking(scan, &names[i]))
+			wanted = lappend_int(wanted, (int) names[i].name_hash);
+	for (uint64 i = 0; i < nflagged; i++)
+		if (flagged[i].stats == stats && flagged[i].no_handler)
+			wanted = list_delete_int(wanted,
+									 (int) unrunnable_names_find(slot, flagged[i].name).name_hash);
+	if (wanted == NIL)
+		return;
+	n = spi_run(&query, &id, NULL);
+	MemoryContextSwitchTo(scan->scope.caller_context);
+	for (uint64 i = 0; i < n && nfound < MAX_UNRUNNABLE_NAMES; i++)
+	{
+		const char *name = spi_text(i, 1);
+		UnrunnableName seen = unrunnable_names_find(slot, name);
+
+		if (seen.no_handler_since != 0 && list_member_int(wanted, (int) seen.name_hash))
+			found[nfound++] = (UnrunnableJobs) {.stats = stats,
+												.name = name,
+												.no_handler = true,
+												.njobs = spi_int64(i, 2),
+												.since = spi_int64(i, 3),
+												.nnames = nnames};
+	}
+	for (int i = 0; i < nfound; i++)
+	{
+		const char *kind = diagnose(scan, &found[i]);
+
+		if (kind && strcmp(kind, "partial_handler") == 0)
+			report_unrunnable_jobs(scan, &found[i], kind);
+	}
+}
+
 /*
  * Report up to 10 names per queue, among its 5,000 oldest flagged jobs. This is a notice once a job
  * is min_wait old, and critical after the grace period. For each name, we count up to 100 other
@@ -254,4 +322,6 @@ problem_check_unrunnable_jobs(ProblemScan *scan)
 		if (kind)
 			report_unrunnable_jobs(scan, &found[i], kind);
 	}
+	for (int i = 0; i < scan->nqueues; i++)
+		check_unflagged_jobs(scan, &scan->stats[i], found, n);
 }

@@ -10,6 +10,9 @@
 #include "shmem/shmem.h"
 #include "store/store_lease.h"
 
+/* A busy worker claims its next job well within this time after finishing one. */
+#define NEXT_CLAIM_GRACE_USECS (2 * USECS_PER_SEC)
+
 typedef struct QueueStats
 {
 	QueueInfo *queue;

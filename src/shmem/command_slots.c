@@ -56,8 +56,24 @@ command_slot_capacity(void)
 		capacity.nrunning += jobq_executors[i].commands != COMMANDS_NONE;
 		capacity.nrunning_one_offs += jobq_executors[i].commands == COMMANDS_ONE_OFF;
 	}
+	capacity.full_at = jobq_shared->commands_full_at;
+	capacity.one_offs_full_at = jobq_shared->one_offs_full_at;
 	LWLockRelease(&jobq_shared->executor_lock);
 	return capacity;
+}
+
+/* Record which limits the launcher has just found or left full, while commands were ready. */
+void
+command_slot_record_usage(const CommandCapacity *capacity)
+{
+	TimestampTz now = GetCurrentTimestamp();
+
+	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
+	if (capacity->nrunning >= capacity->limit)
+		jobq_shared->commands_full_at = now;
+	if (capacity->nrunning_one_offs >= capacity->one_off_limit)
+		jobq_shared->one_offs_full_at = now;
+	LWLockRelease(&jobq_shared->executor_lock);
 }
 
 /*

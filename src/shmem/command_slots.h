@@ -11,9 +11,12 @@ typedef struct CommandCapacity
 	int one_off_limit;
 	int nrunning;
 	int nrunning_one_offs;
+	TimestampTz full_at; /* when the launcher last saw each limit reached, or 0 */
+	TimestampTz one_offs_full_at;
 } CommandCapacity;
 
 extern CommandCapacity command_slot_capacity(void);
+extern void command_slot_record_usage(const CommandCapacity *capacity);
 extern bool command_slot_reserve(int slot, QueueSlot *queue, Oid role, int64 nready);
 extern void command_slot_mark_claimed(int slot);
 extern void command_slot_wake(QueueSlot *queue);

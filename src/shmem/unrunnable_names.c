@@ -62,7 +62,7 @@ add_entry(QueueSlot *slot, uint32 name_hash)
  */
 void
 unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker, bool released,
-						TimestampTz now)
+						bool no_handler, TimestampTz now)
 {
 	uint32 name_hash = hash_text(name);
 	WorkerSighting sighting = {hash_text(worker), now};
@@ -71,10 +71,30 @@ unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker, b
 	SpinLockAcquire(&slot->mutex);
 	entry = find_entry(slot, name_hash);
 	if (released)
-		(entry ? entry : add_entry(slot, name_hash))->released = sighting;
+	{
+		entry = entry ? entry : add_entry(slot, name_hash);
+		entry->released = sighting;
+		if (no_handler && entry->no_handler_since == 0)
+			entry->no_handler_since = now;
+	}
 	else if (entry)
 		entry->ran = sighting;
 	SpinLockRelease(&slot->mutex);
+}
+
+/* Copy up to MAX_UNRUNNABLE_NAMES entries to "names", and return how many. slot can be NULL. */
+int
+unrunnable_names_read(QueueSlot *slot, UnrunnableName *names)
+{
+	int n;
+
+	if (slot == NULL)
+		return 0;
+	SpinLockAcquire(&slot->mutex);
+	n = slot->num_unrunnable_names;
+	memcpy(names, slot->unrunnable_names, n * sizeof(UnrunnableName));
+	SpinLockRelease(&slot->mutex);
+	return n;
 }
 
 /* Return a copy of a name's entry, or zeroes if there is none. slot and name can be NULL. */

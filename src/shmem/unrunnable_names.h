@@ -5,8 +5,9 @@
 #include "shmem/shmem.h"
 
 extern void unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker,
-									bool released, TimestampTz now);
+									bool released, bool no_handler, TimestampTz now);
 extern UnrunnableName unrunnable_names_find(QueueSlot *slot, const char *name);
+extern int unrunnable_names_read(QueueSlot *slot, UnrunnableName *names);
 extern WorkerSighting worker_sighting(const char *worker, TimestampTz at);
 extern bool worker_sighting_matches(WorkerSighting sighting, const WorkerReport *report);
 

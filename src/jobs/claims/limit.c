@@ -225,7 +225,10 @@ reserve_within_concurrency(QueueInfo *queue, int nrequested)
 		int64 used = my_active + (usage.is_exact ? usage.nactive : 0);
 
 		reservation = make_reservation(queue, (int) Max(Min(nrequested, capacity - used), 0));
-		queue->slot->claim_filled_limit = nrequested >= capacity - used;
+		if (nrequested >= capacity - used)
+			queue->slot->limit_filled_until = DT_NOEND;
+		else if (TIMESTAMP_IS_NOEND(queue->slot->limit_filled_until))
+			queue->slot->limit_filled_until = clock_now();
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
 	queue->limit_has_reservations = usage.nreserved > my_reserved;
@@ -315,7 +318,7 @@ limit_was_full_since(QueueInfo *queue, TimestampTz since)
 	for (int i = 0; (slot = queue_next_limit_member(queue, &i)) != NULL;)
 	{
 		SpinLockAcquire(&slot->mutex);
-		was_full |= slot->claim_filled_limit && slot->counts[COUNT_READY] > 0;
+		was_full |= slot->limit_filled_until >= since && slot->counts[COUNT_READY] > 0;
 		has_finished |= slot->last_finish_at >= since;
 		SpinLockRelease(&slot->mutex);
 	}

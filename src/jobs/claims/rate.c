@@ -57,6 +57,9 @@
 #define SAVE_MARGIN_USECS USECS_PER_SEC
 #define SAVE_MARGIN_BURST_FRACTION (1.0 / 16)
 
+/* After this many late claims in a row, we conclude that workers are slower than the limit. */
+#define MIN_LATE_CLAIMS 3
+
 /* A change to a queue's rate limit usage, deferred until commit */
 typedef struct DeferredRateChange
 {
@@ -270,12 +273,14 @@ available_capacity(const QueueInfo *queue, TimestampTz *next_start)
 				Max(*next_start, timestamp_add(now, rate_cost_to_usecs(rate, 1 - remaining)));
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
-	if (capacity >= 1)
-		return (int64) capacity;
-	SpinLockAcquire(&queue->slot->mutex);
-	queue->slot->rate_limited_until = *next_start;
-	SpinLockRelease(&queue->slot->mutex);
-	return 0;
+	/* If there is capacity earlier than we expected, the limit was raised, so forget the wait. */
+	if (capacity < 1 || queue->slot->rate_limited_until > now)
+	{
+		SpinLockAcquire(&queue->slot->mutex);
+		queue->slot->rate_limited_until = *next_start;
+		SpinLockRelease(&queue->slot->mutex);
+	}
+	return capacity < 1 ? 0 : (int64) capacity;
 }
 
 /*
@@ -294,6 +299,37 @@ rate_was_recently_throttled(QueueInfo *queue, int64 grace_usecs)
 	throttled_until = queue->slot->rate_limited_until;
 	SpinLockRelease(&queue->slot->mutex);
 	return throttled_until <= now && now - grace_usecs < throttled_until;
+}
+
+/*
+ * Record whether a claim is late, meaning that the rate limits' capacity has gone unused for the
+ * interval between two jobs, or for a second. This only affects diagnoses, so we take no locks.
+ */
+static void
+count_late_claim(const QueueInfo *queue)
+{
+	QueueSlot *slot = queue->slot;
+	TimestampTz now = clock_now();
+	bool is_late = true;
+
+	for (RateKind r = 0; r < NUM_RATES; r++)
+	{
+		double slack = fmax(queue->rates[r].usecs_per_unit, RATE_RECENT_THROTTLE_USECS);
+
+		if (queue->rates[r].usecs_per_unit > 0)
+			is_late &= now - slot->rates[r].current.used_until > fmin(slack, USECS_PER_SEC);
+	}
+	slot->num_late_claims = is_late ? Min(slot->num_late_claims + 1, MIN_LATE_CLAIMS) : 0;
+}
+
+/*
+ * Are the queue's workers slower than its rate limits? Each job that starts can still use up the
+ * capacity for a moment, but no worker is waiting for it.
+ */
+bool
+rate_outpaces_workers(const QueueInfo *queue)
+{
+	return rate_limit_enabled(queue) && queue->slot->num_late_claims >= MIN_LATE_CLAIMS;
 }
 
 /*
@@ -339,6 +375,7 @@ rate_begin_claim(QueueInfo *queue)
 	int64 capacity;
 
 	rate_load_state(queue);
+	count_late_claim(queue);
 	if (available_capacity(queue, &next_start) == 0)
 		return 0;
 	set_rate_lock_tag(&held_rate_lock, queue);

@@ -24,6 +24,7 @@ rate_limit_enabled(const QueueInfo *queue)
 extern void rate_load_state(QueueInfo *queue);
 extern TimestampTz rate_next_start_time(QueueInfo *queue);
 extern bool rate_was_recently_throttled(QueueInfo *queue, int64 grace_usecs);
+extern bool rate_outpaces_workers(const QueueInfo *queue);
 extern int64 rate_begin_claim(QueueInfo *queue);
 extern bool rate_end_claim(QueueInfo *queue, int64 cost);
 extern void rate_adjust_cost(QueueInfo *queue, int64 old_cost, int64 cost);
