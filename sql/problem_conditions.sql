@@ -6,7 +6,8 @@ SET timezone = 'UTC';
 SET datestyle = 'ISO';
 \pset format unaligned
 \pset tuples_only on
-SELECT count(jobq.create_queue(q)) FROM unnest('{video,orders,pay,photos}'::text[]) q;
+SELECT count(jobq.create_queue(q))
+	FROM unnest('{video,orders,crashes,mixed,names,pay,photos}'::text[]) q;
 SELECT jobq.create_queue('limited', concurrency => 1);
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 PREPARE kinds AS
@@ -58,9 +59,11 @@ SELECT count(jobq.enqueue('orders', group_key => 'slow')) FROM generate_series(1
 SELECT jobq.fail(job_id, token, 'timeout', '5 min') FROM jobq.dequeue('orders', group_batch => 1);
 SELECT advance('2 min');
 EXECUTE kinds('orders', '{}');
-SELECT advance('4 min');
+SELECT advance('3 min');
 CALL becomes_true($$SELECT delayed = 0 FROM jobq.queues WHERE queue = 'orders'$$);
-EXECUTE kinds('orders', '{}');
+EXECUTE kinds('orders', '{no_worker}');
+SELECT advance('1 min');
+EXECUTE kinds('orders', '{}');  -- the retry has no worker, which is a problem of its own
 SELECT job_id, token FROM jobq.dequeue('orders', 9, lease => '1 hour') ORDER BY 1 LIMIT 1 \gset
 EXECUTE kinds('orders', '{}');
 
@@ -72,6 +75,34 @@ SELECT advance('2 s');
 CALL becomes_true($$SELECT delayed = 0 FROM jobq.queues WHERE queue = 'orders'$$);
 SELECT count(*) FROM jobq.dequeue('orders', lease => '1 hour');
 EXECUTE kinds('orders', '{backlog}');
+
+-- Crashes don't restart the wait.
+SELECT count(jobq.enqueue('crashes', group_key => 'g')) FROM generate_series(1, 2);
+PREPARE claim AS SELECT count(*) FROM jobq.dequeue('crashes', lease => '2 min', group_batch => 1);
+EXECUTE claim;
+SELECT advance('3 min');
+CALL becomes_true($$SELECT active = 0 FROM jobq.queues WHERE queue = 'crashes'$$);
+SELECT advance('10 min');
+CALL becomes_true($$SELECT delayed = 0 FROM jobq.queues WHERE queue = 'crashes'$$);
+EXECUTE claim;
+SELECT advance('3 min');
+CALL becomes_true($$SELECT active = 0 FROM jobq.queues WHERE queue = 'crashes'$$);
+SELECT severity FROM jobq.problems(queue => 'crashes') WHERE kind = 'group_retrying';
+
+-- A drained worker is not the only one if another has polled since, even without reporting.
+SELECT count(jobq.enqueue('mixed')) FROM generate_series(1, 2);
+SELECT jobq.report_worker('drained', '{mixed}'), jobq.drain_worker('drained');
+PREPARE drained AS SELECT count(*) FROM jobq.explain_queue('mixed') WHERE kind = 'no_worker';
+EXECUTE drained;
+SELECT advance('5 s');
+SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mixed');
+EXECUTE drained;
+
+-- If there are too many missing handlers to list, the rows say so.
+SELECT count(jobq.enqueue('names', name => 'task' || n)) FROM generate_series(1, 23) n;
+SELECT count(jobq.release(job_id, token, no_handler => true)) FROM jobq.dequeue('names', 23);
+SELECT count(*), min(substring(message, 'At least.*')) FROM jobq.problems('0', 'names')
+	WHERE kind = 'no_handler';
 
 -- Repeated failures are reported throughout a long backoff, but not once the job makes progress.
 SELECT jobq.enqueue('pay') > 0;

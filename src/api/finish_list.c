@@ -68,16 +68,30 @@ get_lease_exit(const FinishRequest *request)
 	return request->action == FINISH_RELEASE ? EXIT_YIELDED : EXIT_FAILED;
 }
 
+/* Did an earlier worker lack the handler? This avoids deforming the tuple if none did. */
+static inline bool
+lacked_handler(TupleTableSlot *job)
+{
+	return !heap_attisnull(((HeapTupleTableSlot *) job)->tuple, Anum_job_no_handler, NULL) &&
+		   slot_bool(job, Anum_job_no_handler);
+}
+
 /* Record whether the job's worker could run it, for problems(). */
 static inline void
 record_ability(const FinishRequest *request, JobTables *tables, QueueInfo *queue,
 			   TupleTableSlot *job, const JobAttempt *attempt)
 {
-	bool lacks = request->lacks != LACKS_NOTHING;
+	NameEvent event;
 
-	if (queue->slot && (lacks || (queue->slot->num_unrunnable_names > 0 && !is_unstarted(request))))
-		unrunnable_names_record(queue->slot, slot_text(job, Anum_job_name), attempt->worker, lacks,
-								request->lacks == LACKS_HANDLER, tables->now);
+	if (request->lacks != LACKS_NOTHING)
+		event = request->lacks == LACKS_HANDLER ? NAME_NO_HANDLER : NAME_NO_TRANSACTION;
+	else if (is_unstarted(request))
+		return;
+	else
+		event = lacked_handler(job) ? NAME_RAN_AFTER_RELEASE : NAME_RAN;
+	if (queue->slot && (event != NAME_RAN || queue->slot->num_unrunnable_names > 0))
+		unrunnable_names_record(queue->slot, slot_text(job, Anum_job_name), attempt->worker, event,
+								tables->now);
 }
 
 /*

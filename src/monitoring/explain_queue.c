@@ -276,30 +276,38 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 				   queue->name);
 }
 
-/* Count the queue's responding workers. *ndrained is set to how many of them are drained. */
+/*
+ * Count the queue's responding workers. If all of them are drained, set *drained_at to the time of
+ * the latest drain request, and otherwise to 0.
+ */
 static int
-count_live_workers(DbSlot *db, const QueueInfo *queue, int *ndrained)
+count_live_workers(DbSlot *db, const QueueInfo *queue, TimestampTz *drained_at)
 {
-	static SpiStatement find_drain = {
-		.sql = "SELECT FROM jobq_internal.draining_worker WHERE worker = $1 AND requested >= $2",
-		.expected = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
+	static SpiStatement find_drain = {.sql = "SELECT requested FROM jobq_internal.draining_worker"
+											 " WHERE worker = $1 AND requested >= $2",
+									  .expected = SPI_OK_SELECT,
+									  .nargs = 2,
+									  .argtypes = {TEXTOID, TIMESTAMPTZOID}};
 	int nreports;
 	WorkerReport *reports = worker_reports_read(db, &nreports);
 	int nlive = 0;
 
-	*ndrained = 0;
+	*drained_at = 0;
 	for (WorkerReport *w = reports; w < reports + nreports; w++)
 	{
 		Datum values[2];
+		SpiScope scope;
 
 		if (worker_report_is_overdue(w, clock_now()) || !worker_report_has_queue(w, queue->id))
 			continue;
+		if (nlive++ > 0 && *drained_at == 0)
+			continue;
 		values[0] = CStringGetTextDatum(w->name);
 		values[1] = TimestampTzGetDatum(w->started_at);
-		nlive++;
-		*ndrained += spi_run_standalone(&find_drain, values, NULL) > 0;
+		spi_begin(&scope);
+		*drained_at =
+			spi_run(&find_drain, values, NULL) > 0 ? max_int64(*drained_at, spi_int64(0, 1)) : 0;
+		spi_end(&scope);
 	}
 	pfree(reports);
 	return nlive;
@@ -332,10 +340,10 @@ has_unclaimed_job(DbSlot *db, QueueInfo *queue, TimestampTz cutoff)
 }
 
 /*
- * Report that a queue has no worker if all of its workers are drained, or if it hasn't been polled
- * for threshold_usecs. In the latter case we skip queues with active jobs, since a worker that is
- * busy with a long job will poll again later. If the database is read-only, report that as the
- * cause instead.
+ * Report that a queue has no worker if it hasn't been polled for threshold_usecs. We skip queues
+ * with active jobs, since a worker that is busy with a long job will poll again later. If the
+ * database is read-only, report that as the cause instead. If all workers are drained, we say so at
+ * once, unless one that sends no reports has polled since.
  *
  * An idle worker polls only when it is woken, so a responding worker is at fault only if it has
  * left a job unclaimed.
@@ -346,31 +354,30 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 	QueueSlot *slot = queue->slot;
 	TimestampTz now = clock_now();
 	TimestampTz last_claim_at;
+	TimestampTz drained_at;
 	bool is_busy;
+	bool is_abandoned;
 	int nlive;
-	int ndrained;
 
 	if (slot == NULL || queue->paused || RecoveryInProgress())
 		return;
-	nlive = count_live_workers(db, queue, &ndrained);
-	if (nlive > 0 && ndrained == nlive && !has_undrained_lease(queue))
-	{
-		reason_add(list, "no_worker",
-				   "Every worker on queue \"%s\" has been drained. Start another worker, or resume"
-				   " one with undrain_worker().",
-				   queue->name);
-		return;
-	}
 	SpinLockAcquire(&slot->mutex);
 	last_claim_at = slot->last_claim_at;
 	is_busy = (slot->counts_exact && slot->counts[COUNT_ACTIVE] > 0) ||
 			  now - slot->last_finish_at < Min(threshold_usecs, NEXT_CLAIM_GRACE_USECS);
 	SpinLockRelease(&slot->mutex);
-	if (is_busy || now - Max(last_claim_at, db->totals_since) <= threshold_usecs)
+	is_abandoned = !is_busy && now - Max(last_claim_at, db->totals_since) > threshold_usecs;
+	if ((is_abandoned && explain_read_only(list, queue)) || queue->commands)
 		return;
-	if (explain_read_only(list, queue) || queue->commands)
-		return;
-	if (nlive == 0 || has_unclaimed_job(db, queue, now - threshold_usecs))
+	nlive = count_live_workers(db, queue, &drained_at);
+	if (drained_at != 0 &&
+		(is_abandoned || (last_claim_at <= drained_at + NEXT_CLAIM_GRACE_USECS &&
+						  handler_count(queue) == 0 && !has_undrained_lease(queue))))
+		reason_add(list, "no_worker",
+				   "Every worker on queue \"%s\" has been drained. Start another worker, or resume"
+				   " one with undrain_worker().",
+				   queue->name);
+	else if (is_abandoned && (nlive == 0 || has_unclaimed_job(db, queue, now - threshold_usecs)))
 		reason_add(list, "no_worker", "No worker has polled queue \"%s\" since %s. %s", queue->name,
 				   last_claim_at > 0 ? reason_format_time(last_claim_at) : "the server started",
 				   nlive == 0 ? "Check that a worker is running."

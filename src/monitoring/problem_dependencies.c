@@ -90,12 +90,12 @@ report_stuck_jobs(ProblemScan *scan, uint64 row)
 	const int64 *pending = problem_query_ids(row, COLUMN_PENDING_IDS, &npending);
 	const int64 *failed = problem_query_ids(row, COLUMN_FAILED_IDS, &nfailed);
 	const char *dead_queue = spi_text(row, COLUMN_DEAD_QUEUE);
-	bool more_failed = nfailed >= MAX_FAILED_PER_JOB ||
-					   spi_int64(row, COLUMN_QUEUE_FAILED) >= MAX_FAILED_PER_QUEUE;
-	const char *subject =
-		npending == 1 ? psprintf("Job " INT64_FORMAT, pending[0])
-					  : psprintf("%s%d jobs",
-								 scan->npending > MAX_PENDING_SCANNED ? "At least " : "", npending);
+	bool is_cut = spi_int64(row, COLUMN_QUEUE_FAILED) >= MAX_FAILED_PER_QUEUE;
+	bool more_failed = is_cut || nfailed >= MAX_FAILED_PER_JOB;
+	bool more_pending = is_cut || scan->npending > MAX_PENDING_SCANNED;
+	const char *subject = npending == 1
+							  ? psprintf("Job " INT64_FORMAT, pending[0])
+							  : psprintf("%s%d jobs", more_pending ? "At least " : "", npending);
 	const char *object =
 		more_failed || nfailed > MAX_IDS_IN_MESSAGE
 			? psprintf("%s%d jobs", more_failed ? "at least " : "", nfailed)

@@ -164,12 +164,12 @@ problem_check_group_cool_downs(ProblemScan *scan)
 	"(WITH q AS MATERIALIZED (SELECT q.id, i.n FROM unnest($1) WITH ORDINALITY i (id, n)"      \
 	" JOIN jobq_internal.queue q USING (id)"                                                   \
 	" WHERE q.group_concurrency IS NULL AND q.on_retry = 'hold')"                              \
-	" SELECT q.*, f.job_id, b.group_id, b.not_before, NULL AS started, NULL AS token,"         \
-	" NULL AS leased FROM q CROSS JOIN LATERAL (SELECT DISTINCT job_id FROM (SELECT job_id"    \
+	" SELECT q.*, f.job_id, b.*, NULL AS started, NULL AS token, NULL AS leased"               \
+	" FROM q CROSS JOIN LATERAL (SELECT DISTINCT job_id FROM (SELECT job_id"                   \
 	" FROM jobq_internal.failure WHERE queue_id = q.id ORDER BY job_id LIMIT 2000) f) f"       \
-	" CROSS JOIN LATERAL (SELECT group_id, not_before FROM jobq_internal.group_backlog"        \
-	" WHERE job_id = f.job_id OFFSET 0) b"                                                     \
-	" UNION ALL SELECT q.*, l.job_ids[1], l.group_id, NULL, l.started, l.token, l.job_ids[2:]" \
+	" CROSS JOIN LATERAL (SELECT group_id, not_before, since FROM jobq_internal.group_backlog" \
+	" WHERE job_id = f.job_id OFFSET 0) b UNION ALL"                                           \
+	" SELECT q.*, l.job_ids[1], l.group_id, NULL, NULL, l.started, l.token, l.job_ids[2:]"     \
 	" FROM (SELECT * FROM jobq_internal.lease WHERE group_id > 0 AND attempts[1] > 1"          \
 	" ORDER BY token OFFSET 0) l JOIN q ON q.id = l.queue_id)"
 
@@ -181,7 +181,8 @@ enum
 	COLUMN_RETRY_AT, /* NULL unless the job is delayed */
 	COLUMN_STARTED,  /* NULL unless the job is active */
 	COLUMN_QUEUE_NUMBER,
-	COLUMN_GROUP_ID
+	COLUMN_GROUP_ID,
+	COLUMN_READY_SINCE /* NULL unless the job is ready */
 };
 
 static void
@@ -190,6 +191,7 @@ report_retrying_group(ProblemScan *scan, uint64 row)
 	QueueStats *stats = &scan->stats[spi_int64(row, COLUMN_QUEUE_NUMBER) - 1];
 	int64 job_id = spi_int64(row, COLUMN_JOB_ID);
 	TimestampTz retry_at = spi_int64(row, COLUMN_RETRY_AT);
+	TimestampTz ready_since = spi_int64(row, COLUMN_READY_SINCE);
 	int64 *group_id = palloc(sizeof(int64));
 	Reason *problem;
 
@@ -216,7 +218,9 @@ report_retrying_group(ProblemScan *scan, uint64 row)
 	problem->is_escalated = scan->now - problem->since >= GROUP_RETRYING_GRACE_USECS;
 	problem_attach_error(problem, row, COLUMN_ERROR);
 
-	/* The group's jobs are accounted for, so they must not also be reported as a backlog. */
+	/* Don't also report these jobs as a backlog, unless the retry itself lacks a worker. */
+	if (ready_since != 0 && scan->now - ready_since >= scan->min_wait)
+		return;
 	*group_id = spi_int64(row, COLUMN_GROUP_ID);
 	stats->failing_groups = lappend(stats->failing_groups, group_id);
 }
@@ -235,12 +239,15 @@ problem_check_retrying_groups(ProblemScan *scan)
 	static SpiStatement query = {
 		.sql = "SELECT (SELECT name FROM jobq_internal.queue WHERE id = h.id), j.group_key,"
 			   " n.jobs, w.since, j.id, left(l.error, 1000), h.not_before, h.started, h.n,"
-			   " h.group_id FROM " GROUP_HEADS_SQL " h"
-			   " CROSS JOIN LATERAL (SELECT id, group_key, coalesce(free_attempts, 0) AS free"
+			   " h.group_id, CASE WHEN h.not_before IS NULL THEN h.since END"
+			   " FROM " GROUP_HEADS_SQL " h"
+			   " CROSS JOIN LATERAL (SELECT id, group_key, coalesce(free_attempts, 0) AS free,"
+			   " coalesce(crashes, 0) AS crashes"
 			   " FROM jobq_internal.job WHERE id = h.job_id AND yielded IS NOT TRUE"
 			   " AND (left_token >= h.token) IS NOT TRUE OFFSET 0) j"
 			   " CROSS JOIN LATERAL (SELECT error, attempt > j.free OR is_free AS is_current,"
-			   " least(at, min(at) FILTER (WHERE attempt > j.free) OVER ()) AS first_at,"
+			   " least(at, min(at) FILTER (WHERE attempt > j.free - j.crashes) OVER ())"
+			   " AS first_at,"
 			   " max(at - started) OVER () AS longest FROM jobq_internal.failure"
 			   " WHERE job_id = j.id AND attempt > 0 ORDER BY attempt DESC LIMIT 1) l"
 			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs, (array_agg(job_id))[1] AS next_id"

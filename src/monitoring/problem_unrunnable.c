@@ -38,6 +38,8 @@
 /* For each queue, we read at most this many waiting jobs to count those without a handler. */
 #define MAX_JOBS_COUNTED 5000
 
+#define MAX_NAMES_LISTED 20 /* per queue */
+
 /* The flagged jobs that have the same queue, name and flag. */
 typedef struct UnrunnableJobs
 {
@@ -50,7 +52,7 @@ typedef struct UnrunnableJobs
 	const char *error;
 	int64 nbehind;         /* jobs that are waiting behind them in FIFO groups */
 	const char *group_key; /* one of those groups, or NULL */
-	int nnames;            /* number of these structs for the queue */
+	int nnames;            /* number of such names in the queue, listed or not */
 } UnrunnableJobs;
 
 /* Return the report of the worker that was seen, or NULL unless it is known to be running. */
@@ -76,14 +78,18 @@ run_shows_handler(const ProblemScan *scan, WorkerSighting ran, WorkerSighting re
 		   (find_running_worker(scan, ran) || ran.at > released.at + RELEASE_INTERVAL_USECS);
 }
 
-/* Does an active job with this name show that there is a handler? */
+/*
+ * Does an active job with this name show that there is a handler? A worker may not have looked at
+ * the later jobs in a group lease yet.
+ */
 static bool
 active_job_shows_handler(const ProblemScan *scan, const UnrunnableJobs *jobs,
 						 WorkerSighting released)
 {
 	static SpiStatement query = {
 		.sql = "SELECT l.worker, max(l.started) FROM (SELECT token, worker, started,"
-			   " unnest(job_ids) AS id FROM jobq_internal.lease"
+			   " unnest(CASE WHEN group_id > 0 THEN job_ids[:1] ELSE job_ids END) AS id"
+			   " FROM jobq_internal.lease"
 			   " WHERE queue_id = $1 AND started <= $3 ORDER BY token LIMIT 1000) l"
 			   " WHERE EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = l.id"
 			   " AND coalesce(j.name, '') = $2 AND (j.left_token >= l.token) IS NOT TRUE OFFSET 0)"
@@ -178,6 +184,10 @@ report_unrunnable_jobs(ProblemScan *scan, const UnrunnableJobs *jobs, const char
 				   " release these jobs, which delays them. Update or stop those workers.%s",
 				   queue, which, groups);
 	problem = last_problem(scan);
+	if (jobs->nnames > MAX_NAMES_LISTED)
+		problem->message =
+			psprintf("%s At least %d job names are affected, and not all are listed.",
+					 problem->message, jobs->nnames);
 	problem->queue = queue;
 	problem->key = jobs->name;
 	problem->njobs = jobs->njobs;
@@ -253,7 +263,7 @@ check_unflagged_jobs(ProblemScan *scan, const QueueStats *stats, const Unrunnabl
 												.no_handler = true,
 												.njobs = spi_int64(i, 2),
 												.since = spi_int64(i, 3),
-												.nnames = nnames};
+												.nnames = list_length(wanted)};
 	}
 	for (int i = 0; i < nfound; i++)
 	{
@@ -265,36 +275,39 @@ check_unflagged_jobs(ProblemScan *scan, const QueueStats *stats, const Unrunnabl
 }
 
 /*
- * Report up to 10 names per queue, among its 5,000 oldest flagged jobs. This is a notice once a job
- * is min_wait old, and critical after the grace period. For each name, we count up to 100 other
- * jobs in each of 20 FIFO groups.
+ * Report the names of each queue's 5,000 oldest flagged jobs. This is a notice once a job is
+ * min_wait old, and critical after the grace period. For each name, we count up to 100 other jobs
+ * in each of 20 FIFO groups.
  */
 void
 problem_check_unrunnable_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
-		.sql = "SELECT q.n, n.name, n.no_handler::int::bigint, n.jobs, n.since, n.job_id,"
-			   " (SELECT left(returned, 1000) FROM jobq_internal.job WHERE id = n.job_id),"
-			   " b.jobs, b.group_key, count(*) OVER (PARTITION BY q.n)"
-			   " FROM unnest($1) WITH ORDINALITY q (id, n)"
-			   " CROSS JOIN LATERAL (SELECT name, no_handler IS TRUE AS no_handler,"
-			   " count(*) AS jobs, min(created) AS since, min(id) AS job_id,"
-			   " (array_agg(DISTINCT group_key))[:20] AS group_keys"
-			   " FROM (SELECT * FROM jobq_internal.job WHERE queue_id = q.id"
-			   " AND (no_handler OR no_transaction) ORDER BY queue_id, id LIMIT 5000) j"
-			   " GROUP BY 1, 2 HAVING min(created) <= $2 ORDER BY min(created) LIMIT 10) n"
-			   " CROSS JOIN LATERAL (SELECT count(*) FILTER (WHERE NOT b.is_counted) AS jobs,"
-			   " min(k) FILTER (WHERE NOT b.is_flagged) AS group_key FROM unnest(n.group_keys) k"
-			   " CROSS JOIN LATERAL (SELECT g.id FROM jobq_internal.job_group g"
-			   " WHERE g.queue_id = q.id AND g.group_key = k OFFSET 0) g"
-			   " CROSS JOIN LATERAL (SELECT job_id FROM jobq_internal.group_backlog"
-			   " WHERE group_id = g.id ORDER BY group_seq LIMIT 101) l"
-			   " CROSS JOIN LATERAL (SELECT (no_handler OR no_transaction) IS TRUE AS is_flagged,"
-			   " CASE WHEN n.no_handler THEN name IS NOT DISTINCT FROM n.name"
-			   " ELSE no_transaction IS TRUE END AS is_counted"
-			   " FROM jobq_internal.job WHERE id = l.job_id OFFSET 0) b"
-			   " WHERE (SELECT group_concurrency IS NULL FROM jobq_internal.queue"
-			   " WHERE id = q.id)) b",
+		.sql =
+			"SELECT q.n, n.name, n.no_handler::int::bigint, n.jobs, n.since, n.job_id,"
+			" (SELECT left(returned, 1000) FROM jobq_internal.job WHERE id = n.job_id),"
+			" b.jobs, b.group_key, n.names"
+			" FROM unnest($1) WITH ORDINALITY q (id, n)"
+			" CROSS JOIN LATERAL (SELECT name, no_handler IS TRUE AS no_handler,"
+			" count(*) AS jobs, min(created) AS since, min(id) AS job_id,"
+			" (array_agg(DISTINCT group_key))[:20] AS group_keys, count(*) OVER () AS names"
+			" FROM (SELECT * FROM jobq_internal.job WHERE queue_id = q.id"
+			" AND (no_handler OR no_transaction) ORDER BY queue_id, id LIMIT 5000) j"
+			" GROUP BY 1, 2 HAVING min(created) <= $2 ORDER BY min(created)"
+			" LIMIT " CppAsString2(
+				MAX_NAMES_LISTED) ") n"
+								  " CROSS JOIN LATERAL (SELECT count(*) FILTER (WHERE NOT b.is_counted) AS jobs,"
+								  " min(k) FILTER (WHERE NOT b.is_flagged) AS group_key FROM unnest(n.group_keys) k"
+								  " CROSS JOIN LATERAL (SELECT g.id FROM jobq_internal.job_group g"
+								  " WHERE g.queue_id = q.id AND g.group_key = k OFFSET 0) g"
+								  " CROSS JOIN LATERAL (SELECT job_id FROM jobq_internal.group_backlog"
+								  " WHERE group_id = g.id ORDER BY group_seq LIMIT 101) l"
+								  " CROSS JOIN LATERAL (SELECT (no_handler OR no_transaction) IS TRUE AS is_flagged,"
+								  " CASE WHEN n.no_handler THEN name IS NOT DISTINCT FROM n.name"
+								  " ELSE no_transaction IS TRUE END AS is_counted"
+								  " FROM jobq_internal.job WHERE id = l.job_id OFFSET 0) b"
+								  " WHERE (SELECT group_concurrency IS NULL FROM jobq_internal.queue"
+								  " WHERE id = q.id)) b",
 		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};

@@ -40,7 +40,13 @@ find_entry(QueueSlot *slot, uint32 name_hash)
 	return NULL;
 }
 
-/* Add an entry, evicting the least recently released name if necessary. Requires the mutex. */
+static TimestampTz
+last_used_at(const UnrunnableName *entry)
+{
+	return Max(entry->released.at, entry->ran.at);
+}
+
+/* Add an entry, evicting the least recently used one if necessary. Requires the mutex. */
 static UnrunnableName *
 add_entry(QueueSlot *slot, uint32 name_hash)
 {
@@ -50,19 +56,21 @@ add_entry(QueueSlot *slot, uint32 name_hash)
 		entry += slot->num_unrunnable_names++;
 	else
 		for (int i = 1; i < MAX_UNRUNNABLE_NAMES; i++)
-			if (slot->unrunnable_names[i].released.at < entry->released.at)
+			if (last_used_at(&slot->unrunnable_names[i]) < last_used_at(entry))
 				entry = &slot->unrunnable_names[i];
 	*entry = (UnrunnableName) {.name_hash = name_hash};
 	return entry;
 }
 
 /*
- * Record that a worker has released a job as unrunnable, or else has run it. name and worker can
- * be NULL. A rollback doesn't undo this, because it doesn't change what the worker can run.
+ * Record what a worker has done with a job. name and worker can be NULL. A rollback doesn't undo
+ * this, because it doesn't change what the worker can run.
+ *
+ * Running a job that was released also adds its name, which a restart may have made us forget.
  */
 void
-unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker, bool released,
-						bool no_handler, TimestampTz now)
+unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker, NameEvent event,
+						TimestampTz now)
 {
 	uint32 name_hash = hash_text(name);
 	WorkerSighting sighting = {hash_text(worker), now};
@@ -70,15 +78,14 @@ unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker, b
 
 	SpinLockAcquire(&slot->mutex);
 	entry = find_entry(slot, name_hash);
-	if (released)
-	{
-		entry = entry ? entry : add_entry(slot, name_hash);
+	if (entry == NULL && event != NAME_RAN)
+		entry = add_entry(slot, name_hash);
+	if (event == NAME_NO_HANDLER || event == NAME_NO_TRANSACTION)
 		entry->released = sighting;
-		if (no_handler && entry->no_handler_since == 0)
-			entry->no_handler_since = now;
-	}
 	else if (entry)
 		entry->ran = sighting;
+	if (event == NAME_NO_HANDLER && entry->no_handler_since == 0)
+		entry->no_handler_since = now;
 	SpinLockRelease(&slot->mutex);
 }
 
