@@ -5,7 +5,7 @@
 
 export const MASK = '•••';
 
-// Any kind of key, such as stripe_key, is assumed to be a secret, except for these.
+// Any other kind of key, such as stripe_key, is a secret if its value looks like a token.
 const HARMLESS_KEY_KINDS =
 	'cache|dedup|dedupe|duplicate|file|foreign|group|idempotency|issue|lock|object|partition|' +
 	'primary|project|public|routing|shard|sort|storage|unique';
@@ -17,7 +17,6 @@ const SECRET_KEY_PATTERNS = [
 	'auth|authori[sz]ation|authentication|bearer|jwt|csrf|xsrf',
 	'cookie|session$|session ?id|phpsessid',
 	'(api|access|app|auth|encryption|license|master|private|secret|session|signing|ssh) ?key',
-	`(?!(${HARMLESS_KEY_KINDS})\\b)[a-z]{2,} key`,
 	'credit ?card|card ?number|cvc|cvv|ssn',
 	'(kw)?argsrepr', // Celery headers that contain a repr() of the task's arguments
 ];
@@ -27,16 +26,28 @@ const METADATA_SUFFIX =
 	/ (at|budget|count|error|exception|length|limit|method|name|rate|ttl|type|usage)s?$/;
 
 const HAS_SECRET = new RegExp(`\\b(${SECRET_KEY_PATTERNS.join('|')})s?\\b`);
+const HAS_OTHER_KEY = new RegExp(`\\b(?!(${HARMLESS_KEY_KINDS})\\b)[a-z]{2,} keys?\\b`);
 
 // Turns X-API-Key, xAPIKey and x_api_key2 into "x api key".
 const keyToWords = (key) =>
 	(key.match(/[A-Z]+(?![a-z])|[A-Z]?[a-z]+/g) ?? []).join(' ').toLowerCase();
 
-// As an exception, a small integer under a "tokens" key is assumed to be a count.
-const isSecret = (words, value = '') =>
-	HAS_SECRET.test(words) &&
-	!METADATA_SUFFIX.test(words) &&
-	!(/\btokens\b/.test(words) && /^\d{1,9}$/.test(value));
+// Returns true for a long string that isn't plain words or a file name, or starts like sk_live_….
+// The value includes any quotes. If the closing one was cut off, we have to assume the worst.
+function looksLikeToken(value) {
+	const [, opening, text, closing] = /^(b?\\?["'])?(.*?)(\\?["'])?$/s.exec(value);
+	if ((opening && !closing) || /^[rs]k[_-]/.test(text)) return true;
+	return /^\S{16,}$/.test(text) && !/^[a-z_./-]+$|^\d+$|\.[a-z][a-z\d]{1,3}$/.test(text);
+}
+
+// Returns true if a key's value is secret or, without a value, if it could be. As an exception, a
+// small integer under a "tokens" key is assumed to be a count.
+function isSecret(key, value) {
+	const words = keyToWords(key);
+	if (METADATA_SUFFIX.test(words)) return false;
+	if (HAS_SECRET.test(words)) return !(/\btokens\b/.test(words) && /^\d{1,9}$/.test(value));
+	return HAS_OTHER_KEY.test(words) && (!value || looksLikeToken(value));
+}
 
 // Matches the password after "://user:", but not the port after "://host:". The @ is optional,
 // because the text may have been truncated.
@@ -44,7 +55,9 @@ const URL_PASSWORD = /(:\\?\/\\?\/[^\s:/"[]*:)(?!\d{1,5}\b(?![^\s"/]*@))([^\s"@]
 const BEARER = /\b(Bearer )[\w.~+/=-]{8,}/g;
 const SQL_PASSWORD = /\b(password\s+)(?:E'(?:[^'\\]|\\.|'')*|'(?:[^']|'')*)'?/gi;
 const KEY = /(?<![\w-])([\w-]+)\\?["']?[\])]? ?(?:=>|=|:(?!:)) */g;
-const PAIR_KEY = /[[(]b?\\?["']([\w-]+)\\?["'], */g; // as in ('Authorization', 'Basic …')
+// Matches the start of ('Authorization', 'Basic …'), but not of ('auth', retries=3).
+const PAIR_KEY = /[[(]b?\\?["']([\w-]+)\\?["'], *(?! |[\w-]+=)/g;
+const ERROR_NAME = /^([A-Z][a-z]+)+: /; // as in "NoSuchKey: …"
 
 // Matches a value in free text: a quoted string, the start of a bracketed expression, or a single
 // word optionally preceded by an HTTP authentication scheme.
@@ -86,11 +99,11 @@ function maskedText(original) {
 	let done = 0;
 	const keys = [...text.matchAll(KEY), ...text.matchAll(PAIR_KEY)];
 	for (const key of keys.sort((a, b) => a.index - b.index)) {
-		const words = keyToWords(key[1]);
-		if (key.index < done || !isSecret(words)) continue;
 		const start = key.index + key[0].length;
+		if (start < done || !isSecret(key[1])) continue;
+		if (ERROR_NAME.test(key[0]) && !HAS_SECRET.test(keyToWords(key[1]))) continue;
 		const value = valueAt(text, start);
-		if (!value || value.startsWith(MASK) || !isSecret(words, value)) continue;
+		if (!value || value.startsWith(MASK) || !isSecret(key[1], value)) continue;
 		shown += text.slice(done, start) + MASK;
 		done = start + value.length;
 	}
@@ -109,34 +122,67 @@ const HARMLESS_ARGUMENTS = [
 ];
 const isHarmlessArgument = (text) => HARMLESS_ARGUMENTS.some((form) => form.test(text));
 
-// Returns true for a string that names the secret after it, as in ["Authorization", "Basic …"],
-// ["--password", "…"] or {"name": "API_KEY", "value": "…"}.
-const namesSecret = (text) => /^[\w-]{1,50}$/.test(text) && isSecret(keyToWords(text), '0');
-
-// Returns the state of an object or array that starts inside `parent`:
-// - key, index: the current member's key, or the number of items before the current one
-// - isSecret: everything in it is secret
-// - isArguments: it holds positional arguments
-// - afterName: it has just named a secret
-function openContainer(bracket, parent, isSecret) {
-	const isArray = bracket === '[';
-	// Celery's body is [args, kwargs, options].
-	const isCeleryArgs = parent.isBody && parent.index === 0;
-	return {
-		key: isArray ? null : '',
-		index: 0,
-		isSecret,
-		isBody: isArray && parent.key === 'body',
-		isArguments: isArray && (parent.key === 'args' || isCeleryArgs || parent.isArguments),
-		afterName: false,
-	};
+// Returns the values in JSON text, which may be truncated, by their position. Each has:
+// - part, text: its first token, and its contents if it is a string
+// - parent, index, key: where it is. An array's items have the array's key.
+// - items, isClosed: its members or items, and whether its closing bracket is there
+function jsonValues(json) {
+	const values = new Map();
+	let parent = { key: '', items: [] };
+	let key = '';
+	for (const { 0: part, 1: text, 2: end, index: position } of json.matchAll(JSON_PART)) {
+		if (end === '":') {
+			key = text;
+		} else if (part === '}' || part === ']') {
+			parent.isClosed = true;
+			key = parent.key;
+			parent = parent.parent ?? parent;
+		} else {
+			const value = { part, text, parent, index: parent.items.length, key, items: [] };
+			parent.items.push(value);
+			values.set(position, value);
+			if (part === '{' || part === '[') parent = value;
+		}
+	}
+	return values;
 }
 
-// Returns true if a container's current value is secret, given its JSON text.
-function holdsSecret({ key, isSecret: isInSecret, afterName }, json) {
-	if (isInSecret || (afterName && (key === null || /^value$/i.test(key)))) return true;
-	return Boolean(key) && isSecret(keyToWords(key), json);
+// Returns true if a payload is, or may be the start of, a Django task's {args, kwargs} or a Celery
+// message. Celery's body is [args, kwargs, options], or an object in its older protocol.
+function isTask({ items }) {
+	const hasKwargs = (members) => members.some(({ key }) => key === 'kwargs');
+	if (items[0]?.key !== 'body')
+		return hasKwargs(items) || items.every(({ key }) => key === 'args');
+	const [body] = items;
+	if (body.part === '{') return hasKwargs(body.items) || !body.isClosed;
+	return body.items[1] ? body.items[1].part === '{' : !body.isClosed;
 }
+
+// Returns true for the array of positional arguments in a task, or an array inside that one.
+const isArguments = ({ part, key, parent, index }) =>
+	part === '[' &&
+	(key === 'args' ||
+		parent.isArguments ||
+		(key === 'body' && parent.part === '[' && index === 0));
+
+// Returns the neighbors that may name a value, as in {"name": "API_KEY", "value": "…"},
+// ["--password", "…"] or ["Authorization", "Basic …"].
+function namesOf({ part, key, parent, index }) {
+	if (parent.part === '{')
+		return /^value$/i.test(key) ? parent.items.filter((m) => /^(key|name)$/i.test(m.key)) : [];
+	const previous = parent.items[index - 1];
+	// "fields": ["password", "last_login"] is a list of words rather than a pair.
+	const isWordList = parent.parent?.part === '{' && /^"[a-z_]+"$/.test(part);
+	const isPair = index === 1 && parent.items.length === 2 && !isWordList;
+	return isPair || previous?.text?.startsWith('-') ? [previous] : [];
+}
+
+const holdsSecret = (value) =>
+	value.parent.isSecret ||
+	isSecret(value.key, value.part) ||
+	namesOf(value).some(
+		({ text = '' }) => /^[\w-]{1,50}$/.test(text) && isSecret(text, value.part),
+	);
 
 // Masks the secrets inside a JSON string. `end` is empty if the string was truncated.
 function maskedString(part, text, end) {
@@ -149,22 +195,19 @@ function maskedString(part, text, end) {
 // Like maskedText(), but for JSON text, which may be truncated. If a secret key holds an object or
 // array, every value inside it is masked. label(shown, original) can alter each masked part.
 function maskedJson(json, label = (shown) => shown) {
-	const open = [{ key: null }];
-	return json.replace(JSON_PART, (part, text, end) => {
-		const inner = open.at(-1);
+	const values = jsonValues(json);
+	const [root] = values.values();
+	const hasArguments = root?.part === '{' && isTask(root);
+	return json.replace(JSON_PART, (part, text, end, position) => {
+		const value = values.get(position);
 		let shown = text ? maskedString(part, text, end) : part;
-		if (end === '":') {
-			inner.key = text;
-		} else if (part === '}' || part === ']') {
-			if (open.length > 1) open.pop();
-		} else {
-			const isHidden = holdsSecret(inner, part);
-			const isName = !isHidden && Boolean(text) && namesSecret(text);
-			if (part === '{' || part === '[') open.push(openContainer(part, inner, isHidden));
-			else if (isHidden || (inner.isArguments && text && !(end && isHarmlessArgument(text))))
+		if (part === '{' || part === '[') {
+			value.isSecret = holdsSecret(value);
+			value.isArguments = hasArguments && isArguments(value);
+		} else if (value) {
+			const isArgument = value.parent.isArguments && text;
+			if (holdsSecret(value) || (isArgument && !(end && isHarmlessArgument(text))))
 				shown = MASK;
-			if (inner.key === null || /^(key|name)$/i.test(inner.key)) inner.afterName = isName;
-			inner.index++;
 		}
 		return shown === part ? part : label(shown, part);
 	});

@@ -107,7 +107,8 @@ export function unwrapped(stored, isTaskResult = false) {
 export function unwrappedJob(job) {
 	const payload = job.payload && unwrapped(job.payload);
 	const isDjangoTask = /^ {4}"django": \{/m.test(job.headers);
-	const result = job.result && unwrapped(job.result, isDjangoTask || DJANGO_CALL.test(payload));
+	const isCall = [DJANGO_CALL, /"args":/, /"kwargs":/].every((part) => part.test(payload));
+	const result = job.result && unwrapped(job.result, isDjangoTask || isCall);
 	return { ...job, payload, result, storedPayload: job.payload, isDjangoTask };
 }
 

@@ -13,7 +13,7 @@ KWARGS = {
     "order_id": 77,
     "credentials": {"smtp": {"host": "ZZ"}, "stripe": "ZZ"},
     "headers": [["Authorization", "Basic ZZ"]],
-    "stripe_key": "ZZ-key",
+    "stripe_key": "sk_live_ZZ",
     "url": "postgres://ann:ZZ@db",
     "big": 2**70 + 1,
 }
@@ -131,7 +131,8 @@ def test_edited_django_task_stays_runnable_and_keeps_what_was_typed(web, open_pa
 def test_only_a_django_tasks_result_is_unwrapped_but_all_are_masked(web, open_page):
     web.queue("mail")
     result = json.dumps(wrap({"total": 5, "secrets": [{"scopes": ["]"], "value": "ZZ"}]}))
-    jobs = {'"total": 5': enqueue(web, FORMS["django-text"]), r"\"total\": 5": enqueue(web, {})}
+    jobs = {'"total": 5': enqueue(web, FORMS["django-text"])}
+    jobs[r"\"total\": 5"] = enqueue(web, {"args": ["scan.png"]})
     dequeued = "FROM jobq.dequeue('mail', 2)"
     calls = "jobq.step(job_id, token, 's', %s), jobq.complete(job_id, token, %s)"
     web.sql(f"SELECT {calls} {dequeued}", result, result)
@@ -166,19 +167,35 @@ def test_payloads_that_only_look_wrapped_are_left_alone(web, open_page):
 def test_nested_paired_and_positional_secrets_are_masked_wherever_they_are_cut(web, open_page):
     values = [
         {"env": [{"name": "API_KEY", "value": "ZZ"}], "argv": ["--password", "ZZ"]},
-        {"args": [["ZZ"], "1ZZ"], "sendgridKey": "ZZ"},
+        {"args": [["ZZ"], "1ZZ"], "kwargs": {"sendgridKey": "SG.ZZ4fT9qLm2Xw8RbN1c"}},
+        {"header": ["Authorization", "Basic ZZ"], "pairs": [["password", "ZZ"]]},
+        {"key": "API_KEY", "name": "Stripe", "value": "ZZ"},
+        {"body": {"id": 1, "args": ["ZZ"], "kwargs": {}}, "headers": {}},
         {"body": [["ZZ"], {}, {"chain": [{"args": ["ZZ"]}]}]},
         wrap(KWARGS),
     ]
     rows = [{"payload": json.dumps(value)} for value in values]
     rows += [{"error": repr(KWARGS)}, {"error": "[(b'Cookie', b'ZZ')]"}]
+    calls = "send('password_reset', token='ZZ')", "Client('auth', api_key='ZZ')"
+    rows += [{"error": e} for e in (*calls, "InvalidKey: token='ZZ'", "bad_key: password: ZZ")]
     cut = [{k: v[: n + 1]} for row in rows for k, v in row.items() for n in range(len(v))]
-    harmless = {"args": [1, "42", "2030-01-02T03:04:05Z", {"to": "ann"}], "body": ["text"]}
-    harmless |= dict.fromkeys(["key", "cache_key", "s3_key", "routing_key"], "shown")
+    # Only an unwrapped payload can have the name last, and it is never truncated.
+    cut.append({"payload": json.dumps({"env": [{"value": "ZZ", "name": "API_KEY"}]})})
+    ordinary = [
+        {"args": [1, "42", "2030-01-02T03:04:05Z", {"to": "ann"}], "kwargs": {"body": ["text"]}},
+        dict.fromkeys(["key", "cache_key", "s3_key", "routing_key"], "4fT9qLm2Xw8RbN1c"),
+        {"cmd": "ffmpeg", "args": ["-i", "in.mp4"], "input_key": "uploads/2030/01/video.mp4"},
+        {"template_key": "welcome_back_email", "customerKey": 42, "apps": ["auth", "billing"]},
+        {"update_fields": ["password", "last_login"], "steps": ["auth", "Charge", "Ship"]},
+        {"body": [["Ann", "London"], ["Bob", "Paris"]]},
+    ]
+    harmless = [{"payload": json.dumps(value)} for value in ordinary]
+    errors = "NoSuchKey: The specified key", "NoSuchKey: 4fT9qLm2Xw8RbN1c", "input_key=up/1.mp4"
+    harmless += [{"error": error} for error in errors]
     script = "return import('./secrets.js').then(secrets => arguments[0].map(secrets.masked))"
     web.queue("mail")
     page = open_page()
     for row in page.driver.execute_script(script, cut):
         assert row.pop("unmasked") and "ZZ" not in str(row), row
-    [row] = page.driver.execute_script(script, [{"payload": json.dumps(harmless)}])
-    assert json.loads(row["payload"]) == harmless
+    for row in page.driver.execute_script(script, harmless):
+        assert row.pop("unmasked") == row, row
