@@ -55,7 +55,7 @@ BEGIN
 				E'\\\\\\&', 'g');
 		END IF;
 		-- Quote NaN, infinities and huge exponents. chr(1) marks them, or nothing after a string.
-		IF part ~ 'NaN|Infinity|[0-9][eE][-+]?[0-9]{4}' THEN
+		IF part ~ 'NaN|Infinity|(^|[ :,[])-?[0-9.]+[eE][-+]?[0-9]{4}' THEN
 			part := translate(replace(regexp_replace(part,
 				E'("(?:[^"\\\\]|\\\\.)*")|(NaN|-?Infinity|-?[0-9.]+[eE][-+]?[0-9]{4,})',
 				E'\\1\x01\\2\x01', 'g'), E'\x01\x01', ''), E'\x01', '"');
