@@ -50,6 +50,8 @@ const MENU_SCREENS = ['overview', 'failures', 'dead', 'groups', 'schedules', 'wo
 const SLOW_QUEUES_MS = 3000; // the queue list is cheap, so a delay suggests an outage
 const SLOW_SCREEN_MS = 10000;
 const RETRY_ACCESS_MS = 5000;
+const SESSION_LOST =
+	'The database connection was lost, or your session has ended. Please sign in again.';
 
 let accessLost = false; // true from a request that lacked a session until we have one again
 let shownTo = null; // identifies the session that this tab has shown data to
@@ -269,7 +271,7 @@ async function refresh() {
 			accessLost = true;
 			// The user may already have signed in again in another tab, which shares our cookie.
 			if (!isRecovering) return refresh();
-			if (!mounted) return showSignIn('Your session has ended. Please sign in again.');
+			if (!mounted) return showSignIn(SESSION_LOST);
 			// Keep trying, because an application that cannot load its sessions also denies access.
 			showErrorBanner(error);
 			refreshTimer = setTimeout(refresh, RETRY_ACCESS_MS);

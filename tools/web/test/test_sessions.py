@@ -19,6 +19,15 @@ def test_tab_adopts_the_session_that_another_tab_started(web, open_page):
     page.get("button", "app")
 
 
+def test_sign_in_form_mentions_a_lost_connection(web, open_page):
+    web.queue("mail")
+    page = open_page(screen="queue/mail")
+    ours = "usename = 'ops' AND datname = current_database()"
+    web.sql(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {ours}")
+    page.wait_for_text("The database connection was lost, or your session has ended.")
+    maybe_take_pictures(page, "lost-connection")
+
+
 @pytest.mark.parametrize("queues", [["mail"], ["mail", "other"]])
 def test_dropped_queue_is_not_reported_as_a_missing_grant(web, open_page, queues):
     for queue in queues:

@@ -31,7 +31,8 @@ var (
 	errAuthorizeFailed = &httpError{status: 503, Code: "08006",
 		Message: "Could not check your access.",
 		Hint: "The database is busy or unreachable, " +
-			"or the application's authorize function has failed."}
+			"or the application's authorize function has failed. " +
+			"If you are signed out, sign in first."}
 	errNotFound = &httpError{status: 404, Code: "42704",
 		Message: "The dashboard has no such page or function."}
 	errOutcomeUnknown = &httpError{status: 503, Code: "08007",

@@ -48,8 +48,8 @@ export interface DashboardUser {
 export interface DashboardOptions<Req> {
 	/**
 	 * Identifies the user, and is called for every request. Returning anything other than a valid
-	 * user, or throwing an error whose `status` is 401 or 403, denies the request with status 403.
-	 * Other errors are reported as an outage, with status 503.
+	 * user, or throwing an error whose `status` or `statusCode` is 401 or 403, denies the request
+	 * with status 403. Other errors are reported as an outage, with status 503.
 	 */
 	authorize: (
 		request: Req,
@@ -134,7 +134,8 @@ const authorizeFailedError = () =>
 		503,
 		'08006',
 		'Could not check your access.',
-		"The database is busy or unreachable, or the application's authorize function has failed.",
+		"The database is busy or unreachable, or the application's authorize function has " +
+			'failed. If you are signed out, sign in first.',
 	);
 const notFoundError = () =>
 	new HttpError(404, '42704', 'The dashboard has no such page or function.');
@@ -267,8 +268,9 @@ export class DashboardMount<Req> {
 				this.#log.write('warn', "authorize must return { name, access: 'read' | 'write' }");
 			}
 		} catch (err) {
-			const status = (err as { status?: unknown } | null)?.status;
-			if (status === 401 || status === 403) throw deniedError();
+			const { status, statusCode } = (err ?? {}) as Record<string, unknown>;
+			if ([status, statusCode].some((code) => code === 401 || code === 403))
+				throw deniedError();
 			// The error may contain text from the request, so sanitize it to prevent log injection.
 			const reason = sanitizeLogLine(errorText(err));
 			this.#log.write('warn', `dashboard cannot check access: authorize failed: ${reason}`);

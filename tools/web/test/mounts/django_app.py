@@ -13,7 +13,7 @@ from django.core.exceptions import PermissionDenied
 from django.core.servers.basehttp import run
 from django.core.wsgi import get_wsgi_application
 from django.db import connection
-from django.http import HttpResponse
+from django.http import Http404, HttpResponse
 from django.urls import path
 from jobq.django import dashboard
 
@@ -41,6 +41,8 @@ django.setup()
 def authorize(request):
     if "user" not in request.COOKIES:
         raise PermissionDenied
+    if request.COOKIES["user"] == "denied":
+        raise Http404
     if "Load-Session" in request.headers:
         connection.ensure_connection()
     return json.loads(unquote(request.COOKIES["user"]))

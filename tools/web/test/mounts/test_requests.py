@@ -74,11 +74,16 @@ def test_access_is_denied_unless_authorize_returns_a_valid_user(app):
     assert app.job_count() == before
 
 
+@pytest.mark.mounts("django", "express")
+def test_other_errors_for_a_denied_user_are_not_an_outage(app):
+    app.expect(403, "index.html", None, {"Cookie": "user=denied"})
+
+
 def test_failing_authorize_is_reported_as_an_outage(app):
     before, headers = app.job_count(), {"Cookie": "user=throws"}
     assert app.expect(503, "api/enqueue", MAIL, headers).json["code"] == "08006"
     page = app.expect(503, "index.html", None, headers)
-    script = re.search("busy or unreachable.*<script>(.*reload.*)</script>", page.text)[1]
+    script = re.search("unreachable.*sign in first.*<script>(.*reload.*)</script>", page.text)[1]
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     assert f"script-src 'sha256-{digest}'" in page.headers["Content-Security-Policy"]
     assert app.job_count() == before

@@ -73,6 +73,14 @@ class Dashboard(TestCase):
         self.client.force_login(staff)
         self.assertNotContains(self.client.get("/admin/jobq/job/"), "Open the dashboard")
 
+    def test_admin_pages_omit_the_link_if_the_admin_shadows_the_dashboard(self):
+        class Urls:
+            urlpatterns = (path("admin/", admin.site.urls), path("admin/late/", dashboard()))
+
+        self.client.force_login(User.objects.create_superuser("ada"))
+        with self.settings(ROOT_URLCONF=Urls):
+            self.assertNotContains(self.client.get("/admin/jobq/job/"), "Open the dashboard")
+
     def test_admin_pages_show_other_payloads_and_missing_ones(self):
         self.client.force_login(User.objects.create_superuser("ada"))
         done = echo.enqueue(1)

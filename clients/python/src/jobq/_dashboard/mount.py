@@ -54,7 +54,8 @@ _AUTHORIZE_FAILED = (
     503,
     "08006",
     "Could not check your access.",
-    "The database is busy or unreachable, or the application's authorize function has failed.",
+    "The database is busy or unreachable, or the application's authorize function has failed. "
+    "If you are signed out, sign in first.",
 )
 _NOT_FOUND = (404, "42704", "The dashboard has no such page or function.")
 _TOO_LARGE = (413, "08P01", "The request is larger than 1 MB.")
@@ -208,7 +209,7 @@ class DashboardMount:
                 return {"name": name, "access": "write" if access == "write" else "read"}
             case None | False:
                 pass
-            case Exception(status_code=401 | 403):  # such as Starlette's HTTPException
+            case Exception(status_code=401 | 403) | Exception(status=401 | 403):  # an HTTP error
                 pass
             case Exception():
                 self._log.warning("dashboard cannot check access: authorize failed: %r", result)

@@ -11,7 +11,7 @@ from asgiref.sync import async_to_sync
 from django.apps import apps
 from django.core.exceptions import PermissionDenied
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
-from django.http import HttpResponse, HttpResponseRedirect
+from django.http import Http404, HttpResponse, HttpResponseRedirect
 from django.urls import NoReverseMatch, get_script_prefix, include, re_path, resolve, reverse
 from django.utils.html import format_html
 from django.views.decorators.csrf import csrf_exempt
@@ -48,8 +48,10 @@ def dashboard_url(request: Any) -> str | None:
     """Returns the dashboard's URL, or None if there is no dashboard or it would deny this user."""
     with contextlib.suppress(NoReverseMatch, HttpError):
         url: str = reverse("jobq-dashboard")
-        _view_at(url).require_user(request)
-        return url
+        # An earlier pattern, such as the admin's catch-all, may have taken the URL.
+        if require_user := getattr(_view_at(url), "require_user", None):
+            require_user(request)
+            return url
     return None
 
 
@@ -105,10 +107,11 @@ def dashboard(
             connections at once, outside the request's transaction. It releases the request's own
             connection after `authorize`, as Django would at the end of the request.
         authorize: Called for every request with the `HttpRequest`, and can be async. Returns a
-            `jobq.DashboardUser`. Any other result, or `PermissionDenied`, denies the request with
-            status 403. Other exceptions are reported as an outage, with status 503. By default,
-            only active superusers whom the admin site also admits have access, and they can make
-            changes. The admin's Jobs pages also call it, to decide whether to show their link.
+            `jobq.DashboardUser`. Any other result, `PermissionDenied` or `Http404` denies the
+            request with status 403. Other exceptions are reported as an outage, with status 503.
+            By default, only active superusers whom the admin site also admits have access, and they
+            can make changes. The admin's Jobs pages also call it, to decide whether to show their
+            link.
         hide_payloads: Hides payloads, headers, results, progress, logs and error messages, and
             disables searching them. The admin's Jobs pages then hide them too.
         logger: Receives errors, and a warning for each change. Defaults to the logger named
@@ -138,7 +141,7 @@ def dashboard(
         try:
             is_async = inspect.iscoroutinefunction(authorize)
             result = (async_to_sync(authorize) if is_async else authorize)(request)
-        except PermissionDenied:
+        except PermissionDenied, Http404:
             result = None
         except Exception as error:
             result = error
