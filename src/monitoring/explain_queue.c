@@ -313,6 +313,19 @@ count_live_workers(DbSlot *db, const QueueInfo *queue, TimestampTz *drained_at)
 	return nlive;
 }
 
+static bool
+any_worker_drained_since(TimestampTz since)
+{
+	static SpiStatement query = {
+		.sql = "SELECT FROM jobq_internal.draining_worker WHERE requested >= $1 LIMIT 1",
+		.expected = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {TIMESTAMPTZOID}};
+	Datum value = TimestampTzGetDatum(since);
+
+	return spi_run_standalone(&query, &value, NULL) > 0;
+}
+
 /* Does a worker that isn't drained hold a lease? This finds workers that send no reports. */
 static bool
 has_undrained_lease(const QueueInfo *queue)
@@ -368,6 +381,9 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 	SpinLockRelease(&slot->mutex);
 	is_abandoned = !is_busy && now - Max(last_claim_at, db->totals_since) > threshold_usecs;
 	if ((is_abandoned && explain_read_only(list, queue)) || queue->commands)
+		return;
+	/* Reading the reports is costly, and problems() calls us for every queue with a backlog. */
+	if (!is_abandoned && !any_worker_drained_since(last_claim_at - NEXT_CLAIM_GRACE_USECS))
 		return;
 	nlive = count_live_workers(db, queue, &drained_at);
 	if (drained_at != 0 &&
