@@ -29,7 +29,7 @@ CREATE VIEW different AS
 	SELECT g.group_key, s.state, to_jsonb(l) - 'next' AS list, to_jsonb(g) - 'queue' AS view
 	FROM jobq.groups g CROSS JOIN LATERAL (VALUES (CASE WHEN g.state = 'idle' THEN 'idle' END), (g.state)) s (state)
 		LEFT JOIN LATERAL jobq._list_groups(g.queue, s.state, max_groups => 1000) l ON l.group_key = g.group_key
-	WHERE to_jsonb(l) - 'next' IS DISTINCT FROM to_jsonb(g) - 'queue' || jsonb_build_object(
+	WHERE to_jsonb(l) - 'next' IS DISTINCT FROM to_jsonb(g) - 'queue' - 'paused_at' || jsonb_build_object(
 		'blocked', g.blocked_reason ~ '^dead' IS TRUE,
 		'paused', g.blocked_reason ~ 'paused$' IS TRUE);
 

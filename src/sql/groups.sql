@@ -277,8 +277,8 @@ CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, start_aft
 		paused boolean, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_groups';
 COMMENT ON FUNCTION jobq._list_groups IS
-'Internal: returns one page of a queue''s groups, with the groups view''s columns plus `blocked`
-(by a dead job), `paused` and `next`. Backlog counts are capped at 1,000.
+'Internal: returns one page of a queue''s groups, with the groups view''s columns except paused_at,
+plus `blocked` (by a dead job), `paused` and `next`. Backlog counts are capped at 1,000.
 - state: ready, wait, leased, migrating, full, blocked (longest wait first) or idle (settings but no
   jobs). NULL lists all groups with jobs, by key.
 - start_after: The previous page''s last `next` value, or NULL for the first page.

@@ -896,6 +896,17 @@ FROM jobq_internal.queue q
 	) d
 WHERE jobq_internal.may_read(q.id);
 
+COMMENT ON FUNCTION jobq._list_groups IS
+'Internal: returns one page of a queue''s groups, with the groups view''s columns except paused_at,
+plus `blocked` (by a dead job), `paused` and `next`. Backlog counts are capped at 1,000.
+- state: ready, wait, leased, migrating, full, blocked (longest wait first) or idle (settings but no
+  jobs). NULL lists all groups with jobs, by key.
+- start_after: The previous page''s last `next` value, or NULL for the first page.
+- begins: Group key prefix to match.
+- max_groups: Page size, up to 1,000.
+
+If there may be more groups, the last row has `next` set, and possibly nothing else.';
+
 CREATE FUNCTION jobq._unwrapped(payload jsonb)
 	RETURNS jsonb LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
