@@ -38,7 +38,8 @@
 /* For each queue, we read at most this many waiting jobs to count those without a handler. */
 #define MAX_JOBS_COUNTED 5000
 
-#define MAX_NAMES_LISTED 20 /* per queue */
+/* This must match the LIMIT in problem_check_unrunnable_jobs(). */
+#define MAX_NAMES_LISTED 20
 
 /* The flagged jobs that have the same queue, name and flag. */
 typedef struct UnrunnableJobs
@@ -283,31 +284,28 @@ void
 problem_check_unrunnable_jobs(ProblemScan *scan)
 {
 	static SpiStatement query = {
-		.sql =
-			"SELECT q.n, n.name, n.no_handler::int::bigint, n.jobs, n.since, n.job_id,"
-			" (SELECT left(returned, 1000) FROM jobq_internal.job WHERE id = n.job_id),"
-			" b.jobs, b.group_key, n.names"
-			" FROM unnest($1) WITH ORDINALITY q (id, n)"
-			" CROSS JOIN LATERAL (SELECT name, no_handler IS TRUE AS no_handler,"
-			" count(*) AS jobs, min(created) AS since, min(id) AS job_id,"
-			" (array_agg(DISTINCT group_key))[:20] AS group_keys, count(*) OVER () AS names"
-			" FROM (SELECT * FROM jobq_internal.job WHERE queue_id = q.id"
-			" AND (no_handler OR no_transaction) ORDER BY queue_id, id LIMIT 5000) j"
-			" GROUP BY 1, 2 HAVING min(created) <= $2 ORDER BY min(created)"
-			" LIMIT " CppAsString2(
-				MAX_NAMES_LISTED) ") n"
-								  " CROSS JOIN LATERAL (SELECT count(*) FILTER (WHERE NOT b.is_counted) AS jobs,"
-								  " min(k) FILTER (WHERE NOT b.is_flagged) AS group_key FROM unnest(n.group_keys) k"
-								  " CROSS JOIN LATERAL (SELECT g.id FROM jobq_internal.job_group g"
-								  " WHERE g.queue_id = q.id AND g.group_key = k OFFSET 0) g"
-								  " CROSS JOIN LATERAL (SELECT job_id FROM jobq_internal.group_backlog"
-								  " WHERE group_id = g.id ORDER BY group_seq LIMIT 101) l"
-								  " CROSS JOIN LATERAL (SELECT (no_handler OR no_transaction) IS TRUE AS is_flagged,"
-								  " CASE WHEN n.no_handler THEN name IS NOT DISTINCT FROM n.name"
-								  " ELSE no_transaction IS TRUE END AS is_counted"
-								  " FROM jobq_internal.job WHERE id = l.job_id OFFSET 0) b"
-								  " WHERE (SELECT group_concurrency IS NULL FROM jobq_internal.queue"
-								  " WHERE id = q.id)) b",
+		.sql = "SELECT q.n, n.name, n.no_handler::int::bigint, n.jobs, n.since, n.job_id,"
+			   " (SELECT left(returned, 1000) FROM jobq_internal.job WHERE id = n.job_id),"
+			   " b.jobs, b.group_key, n.names"
+			   " FROM unnest($1) WITH ORDINALITY q (id, n)"
+			   " CROSS JOIN LATERAL (SELECT name, no_handler IS TRUE AS no_handler,"
+			   " count(*) AS jobs, min(created) AS since, min(id) AS job_id,"
+			   " (array_agg(DISTINCT group_key))[:20] AS group_keys, count(*) OVER () AS names"
+			   " FROM (SELECT * FROM jobq_internal.job WHERE queue_id = q.id"
+			   " AND (no_handler OR no_transaction) ORDER BY queue_id, id LIMIT 5000) j"
+			   " GROUP BY 1, 2 HAVING min(created) <= $2 ORDER BY min(created) LIMIT 20) n"
+			   " CROSS JOIN LATERAL (SELECT count(*) FILTER (WHERE NOT b.is_counted) AS jobs,"
+			   " min(k) FILTER (WHERE NOT b.is_flagged) AS group_key FROM unnest(n.group_keys) k"
+			   " CROSS JOIN LATERAL (SELECT g.id FROM jobq_internal.job_group g"
+			   " WHERE g.queue_id = q.id AND g.group_key = k OFFSET 0) g"
+			   " CROSS JOIN LATERAL (SELECT job_id FROM jobq_internal.group_backlog"
+			   " WHERE group_id = g.id ORDER BY group_seq LIMIT 101) l"
+			   " CROSS JOIN LATERAL (SELECT (no_handler OR no_transaction) IS TRUE AS is_flagged,"
+			   " CASE WHEN n.no_handler THEN name IS NOT DISTINCT FROM n.name"
+			   " ELSE no_transaction IS TRUE END AS is_counted"
+			   " FROM jobq_internal.job WHERE id = l.job_id OFFSET 0) b"
+			   " WHERE (SELECT group_concurrency IS NULL FROM jobq_internal.queue"
+			   " WHERE id = q.id)) b",
 		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
