@@ -611,13 +611,19 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
             if run.payload is not None and run.payload != {}:
                 raise TypeError("the job has a payload, but its handler has no parameter for it")
             return ()
-        if (text := run.unparsed_payload) is not None and self.codec.can_restore_text(text):
-            payload = self.codec.restore_text(text, run.headers)
-        elif type(run.payload) is UnreadableJson:
-            raise run.payload
-        else:
-            payload = self.codec.restore(run.payload, run.payload_text, run.headers)
+        payload = self._restore_payload(run)
         return (payload,) if self.arity == 1 else (payload, Job(run), db)[: self.arity]
+
+    def _restore_payload(self, run: JobRun) -> Any:
+        if (text := run.unparsed_payload) is not None and self.codec.can_restore_text(text):
+            try:
+                return self.codec.restore_text(text, run.headers)
+            except ValueError:
+                if type(run.payload) is not UnreadableJson:  # which has the better message
+                    raise
+        if type(run.payload) is UnreadableJson:
+            raise run.payload
+        return self.codec.restore(run.payload, run.payload_text, run.headers)
 
 
 class _DefinitionWithoutPayload[R](Definition[None, R]):

@@ -87,6 +87,11 @@ class Response(NamedTuple):
     body: bytes = b""
 
 
+def _http_status(error: Exception) -> object:
+    """Returns the status of a web framework's error, such as Starlette's HTTPException."""
+    return getattr(error, "status_code", None) or getattr(error, "status", None)
+
+
 def script_page(status: int, content: str, script: str) -> Response:
     """Returns a page with this HTML content, which may run only the given script."""
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
@@ -209,7 +214,7 @@ class DashboardMount:
                 return {"name": name, "access": "write" if access == "write" else "read"}
             case None | False:
                 pass
-            case Exception(status_code=401 | 403) | Exception(status=401 | 403):  # an HTTP error
+            case Exception() if _http_status(result) in (401, 403):
                 pass
             case Exception():
                 self._log.warning("dashboard cannot check access: authorize failed: %r", result)
