@@ -94,7 +94,7 @@ SELECT count(jobq.enqueue('mixed')) FROM generate_series(1, 2);
 SELECT jobq.report_worker('drained', '{mixed}'), jobq.drain_worker('drained');
 PREPARE drained AS SELECT count(*) FROM jobq.explain_queue('mixed') WHERE kind = 'no_worker';
 EXECUTE drained;
-SELECT advance('5 s');
+UPDATE jobq_internal.draining_worker SET requested = requested - interval '5 s';
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mixed');
 EXECUTE drained;
 

@@ -368,6 +368,7 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 	TimestampTz now = clock_now();
 	TimestampTz last_claim_at;
 	TimestampTz drained_at;
+	TimestampTz drain_cutoff;
 	bool is_busy;
 	bool is_abandoned;
 	int nlive;
@@ -382,13 +383,16 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 	is_abandoned = !is_busy && now - Max(last_claim_at, db->totals_since) > threshold_usecs;
 	if ((is_abandoned && explain_read_only(list, queue)) || queue->commands)
 		return;
+
+	/* Drain requests use the server's clock, even if the test clock is ahead. */
+	drain_cutoff = GetCurrentTimestamp() - (now - last_claim_at) - NEXT_CLAIM_GRACE_USECS;
 	/* Reading the reports is costly, and problems() calls us for every queue with a backlog. */
-	if (!is_abandoned && !any_worker_drained_since(last_claim_at - NEXT_CLAIM_GRACE_USECS))
+	if (!is_abandoned && !any_worker_drained_since(drain_cutoff))
 		return;
 	nlive = count_live_workers(db, queue, &drained_at);
 	if (drained_at != 0 &&
-		(is_abandoned || (last_claim_at <= drained_at + NEXT_CLAIM_GRACE_USECS &&
-						  handler_count(queue) == 0 && !has_undrained_lease(queue))))
+		(is_abandoned ||
+		 (drained_at >= drain_cutoff && handler_count(queue) == 0 && !has_undrained_lease(queue))))
 		reason_add(list, "no_worker",
 				   "Every worker on queue \"%s\" has been drained. Start another worker, or resume"
 				   " one with undrain_worker().",

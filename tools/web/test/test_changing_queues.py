@@ -19,26 +19,26 @@ def go_to_second(web, minutes_ahead, second):
 
 
 def test_trend_follows_the_backlog_that_is_shown(web, open_page):
+    def change_backlog(jobs):
+        if jobs > 0:
+            web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, %s)", jobs)
+        else:
+            run_jobs(web, -jobs)
+        [(ready,)] = web.sql("SELECT ready FROM jobq.queues")
+        page.wait_for_text(f"{ready} ready,")
+        return page.text()
+
     web.set_for_database("jobq.test", "on")
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail')")
     go_to_second(web, 3, 1)
-    web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 899)")
-    run_jobs(web, 96)
+    web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 799)")
     page = open_page(screen="queue/mail")
-    page.wait_for_text("Growing by about")
-    run_jobs(web, 155)
-    page.wait_for_text("649 ready,")
-    assert "Growing" not in page.text()
+    until(lambda: "Growing by about" in change_backlog(2), "a growing backlog has no trend")
+    assert "Growing" not in change_backlog(-155)
 
     go_to_second(web, 1, 25)
-    for ready in range(629, 100, -20):
-        run_jobs(web, 20)
-        page.wait_for_text(f"{ready} ready,")
-        if "Empty in about" in page.text():
-            break
-    else:
-        raise AssertionError("there is no estimate for a shrinking backlog")
+    until(lambda: "Empty in about" in change_backlog(-10), "a shrinking backlog has no estimate")
 
     web.sql("SELECT jobq.report_worker('old', '{mail}'), jobq.drain_worker('old')")
     page.wait_for_text("has been drained")
