@@ -26,6 +26,7 @@ SHORTEST_LEASE = 1.5  # shortest default lease of any test queue, in seconds
 ENDS = ("complete", "fail", "release")
 LOST = ("lease_expired", "crashed")  # dead-letter reasons that don't involve a fail() call
 MAX_CRASHES = 5
+MAX_CRASHES_BEHIND = 2  # behind another job in a group lease, without an attempt (rules 16, 17)
 
 
 def died_without_call(row):
@@ -1003,7 +1004,8 @@ class Oracle:
                     % (deaths[0].call, row["reason"]),
                     job,
                 )
-            if row["reason"] == "crashed" and row["attempt"] < MAX_CRASHES:
+            own_crashes = MAX_CRASHES - (0 if job.group is None else MAX_CRASHES_BEHIND)
+            if row["reason"] == "crashed" and row["attempt"] < own_crashes:
                 self.bad(
                     "wrong_end",
                     "marked dead for repeated crashes after only %d attempts" % row["attempt"],
