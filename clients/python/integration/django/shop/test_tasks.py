@@ -98,6 +98,19 @@ class RunTasks:
         self.assertEqual(repr([reloaded(result).return_value for result in results]), repr(values))
         self.assertEqual(jobq.get_job(connection, int(results[-1].id)).payload["args"], [[None]])
 
+    def test_arguments_stay_searchable_unless_jsonb_would_alter_them(self):
+        plain = [{"z": 1, "aa": 2, "é": 3}, {"": (1.5, b"x")}, "\\u0000 \x01 😀"]
+        altered = [{"é": 1, "aa": 2}, [{"b": 1, "a": 2}], {"\ud83d": 1}, ["\0"]]
+        for middleware in [], ["shop.middleware.send_language"]:
+            with self.subTest(middleware), with_options(around_enqueue=middleware):
+                for value in plain + altered:
+                    result = echo.enqueue(value)
+                    self.assertEqual(repr(echo.get_result(result.id).args), repr(result.args))
+                    payload = jobq.get_job(connection, int(result.id)).payload
+                    self.assertEqual("args" in payload, value in plain)
+                # JSON would merge these two code points into one.
+                self.assertRaisesRegex(ValueError, "lone surrogate", echo.enqueue, "\ud83d\ude00")
+
     def test_async_task_with_a_sync_decorator_is_awaited(self):
         result = decorated.enqueue("ada")
         run_tasks()

@@ -1,10 +1,10 @@
 """The backend: enqueues tasks on Django's connection, and reads their results."""
 
 import contextlib
-import copy
 import dataclasses
 import datetime
 import hashlib
+import json
 import re
 import warnings
 from collections.abc import Callable, Iterator
@@ -19,16 +19,13 @@ from django.tasks import TaskResultStatus, base, signals, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.utils import timezone
-
-# This is undocumented, but it is the only way to tell which values a task result accepts.
-from django.utils.json import normalize_json
 from django.utils.module_loading import import_string
 
 from .._checks import option_hint
 from .._client.enqueue import check_derived_key, parse_job_id, send_jobs
 from .._client.manage_jobs import JobInfo, get_job
 from .._db import drivers
-from .._db.json import pack, unpack
+from .._db.json import pack_to_jsonb, unpack
 from .._db.queue_settings import QueueOptions
 from .._db.value_check import to_jsonb
 from .._db.values import Key, to_sql_param
@@ -210,7 +207,22 @@ class Backend(BaseTaskBackend):
         self.validate_task(task)
         self._warn_about_other_transaction(task)
         now = timezone.now()
-        call = normalize_json({"args": args, "kwargs": kwargs})
+        # Create the result first, because it normalizes the arguments, which is slow to repeat.
+        result = TaskResult(
+            task=task,
+            id="",
+            status=TaskResultStatus.READY,
+            enqueued_at=now,
+            started_at=None,
+            finished_at=None,
+            last_attempted_at=None,
+            args=args,
+            kwargs=kwargs,
+            backend=self.alias,
+            errors=[],
+            worker_ids=[],
+        )
+        payload = pack_to_jsonb({"args": result.args, "kwargs": result.kwargs}, "payload")
         # Keep these times in the headers, because a job's run_at is cleared when it starts.
         times = {"enqueued_at": now, "run_after": task.run_after}
         headers = {"django": {name: at.isoformat() for name, at in times.items() if at}}
@@ -228,42 +240,30 @@ class Backend(BaseTaskBackend):
             options["unique_key"] = _unique_key(task.module_path, options["unique_key"])
             options |= {name: getattr(task, name) for name in KEY_OPTIONS}
             check_derived_key(task.module_path, options)
-        job = NewJob(task.module_path, task.queue_name, pack(call), headers)
-        job_id: Any = drivers.run_plan(connections[self.database], self._send(job, options))
+        job_id = self._send(task, payload, headers, options)
+        object.__setattr__(result, "id", str(job_id))
         # With a unique key, the ID may be an existing job's. An outbox returns a negative number.
-        result = None
         if options.get("unique_key") is not None and job_id > 0:
             # A reserved key can outlive its job's place in the history.
             with contextlib.suppress(TaskResultDoesNotExist):
-                result = self.get_result(str(job_id))
-        if result is None:
-            result = TaskResult(
-                task=task,
-                id=str(job_id),
-                status=TaskResultStatus.READY,
-                enqueued_at=now,
-                started_at=None,
-                finished_at=None,
-                last_attempted_at=None,
-                backend=self.alias,
-                errors=[],
-                worker_ids=[],
-                **call,
-            )
+                result = self.get_result(result.id)
         signals.task_enqueued.send(type(self), task_result=result)
         return result
 
-    def _send(self, job: NewJob, options: dict[str, Any]) -> drivers.QueryPlan[int]:
-        """Enqueues the job inside the middleware, and returns its ID."""
-        chain, queue = _middleware.build_chain(self.middleware("around_enqueue")), job.queue
-        if chain:  # middleware must not mutate the arguments in the caller's TaskResult
-            job.payload = copy.deepcopy(job.payload)
+    def _send(self, task: Task, payload: str, headers: Any, options: dict[str, Any]) -> Any:
+        """Enqueues the job inside any middleware, and returns its ID."""
+        queue, defaults = task.queue_name, self.new_queue_options
+
+        def send(text: str, headers: Any) -> Any:
+            plan = send_jobs("enqueue", queue, defaults, [text], [headers], options, parse_job_id)
+            return drivers.run_plan(connections[self.database], plan)
+
+        chain = _middleware.build_chain(self.middleware("around_enqueue"))
+        if not chain:
+            return send(payload, headers)
+        job = NewJob(task.module_path, queue, json.loads(payload), headers)
         with _middleware.run_enqueue_middleware(chain, [job]):
-            texts, headers = [to_jsonb(job.payload, "payload")], [job.headers]
-            plan = send_jobs(
-                "enqueue", queue, self.new_queue_options, texts, headers, options, parse_job_id
-            )
-            return (yield from plan)
+            return send(to_jsonb(job.payload, "payload"), job.headers)
 
     def _warn_about_other_transaction(self, task: Task) -> None:
         """Warns if the open transaction is on another database, and so won't cover the task."""

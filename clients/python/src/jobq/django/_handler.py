@@ -16,6 +16,8 @@ from typing import Any
 from asgiref.sync import async_to_sync
 from django.db import connections, transaction
 from django.tasks import TaskContext, signals
+
+# This is undocumented, but it is the only way to tell which values a task result accepts.
 from django.utils.json import normalize_json
 from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
