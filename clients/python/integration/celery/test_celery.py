@@ -22,7 +22,7 @@ from celery.exceptions import TaskRevokedError
 from celery.worker.consumer.mingle import Mingle
 from conftest import HERE, LIMIT, as_superuser, kill, sql, until
 from jobq._db.connection import Connection
-from jobq.celery import _bindings, _receiver
+from jobq.celery import _bindings, _json_body, _receiver
 from jobq.celery._receiver import Receiver
 from jobq.errors import ServerError
 from kombu.exceptions import ChannelError
@@ -108,6 +108,16 @@ def test_arguments_are_stored_as_json_unless_jsonb_would_alter_them():
             assert jobs(result, "jsonb_typeof(payload->'body')") == [(stored_as,)]
             assert jobs(result, "jobq._unwrapped(payload) #>> '{body,1,ant}'") == [("2",)]
     assert value(tasks.add.apply_async([1, 2], compression="zlib")) == 3
+
+
+def test_body_that_jsonb_rejects_is_recognized_however_it_is_escaped():
+    def is_stored_as_json(body):
+        message = {"content-type": "application/json", "content-encoding": "utf-8"}
+        return _json_body.encode({**message, "body": body, "headers": {}, "properties": {}})
+
+    assert all(map(is_stored_as_json, [r'"\uD83D\uDE00"', r'"\\uD83D"', '"😀"'.encode(), "1"]))
+    too_deep = "[" * 101 + "1" + "]" * 101
+    assert not any(map(is_stored_as_json, [r'"\uD83D"', r'{"\uDE00": 1}', '"\ud83d"', too_deep]))
 
 
 def test_task_receives_arguments_edited_in_the_database():

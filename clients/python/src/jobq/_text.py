@@ -65,7 +65,6 @@ def _quote_element(text: str) -> str:
 
 # A SQL_ASCII database cannot decode Unicode escapes, so we only use them for lone surrogates.
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
-_SURROGATE = re.compile(r"[\ud800-\udfff]")
 _FINAL_EXPONENT = re.compile(r"e\+\d+(?:[,\]}]|$)")
 # A pattern that matched a whole string would need memory for each of its characters.
 _ESCAPE_QUOTE_OR_LARGE_FLOAT = re.compile(r'\\.|"|(\d(?:\.\d{1,17})?e\+\d+)')
@@ -86,7 +85,7 @@ def to_json(value: object) -> str:
     """Serializes plain JSON values compactly. For the application's values, use `to_jsonb`."""
     text = _encode(value)
     if not text.isascii():
-        text = _SURROGATE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
+        text = text.encode(errors="backslashreplace").decode()
     return _expand_large_floats(text) if "e+" in text and _FINAL_EXPONENT.search(text) else text
 
 

@@ -7,14 +7,15 @@ values.
 
 import itertools
 import json
-import re
 from typing import Any
+
+from .._db.json import is_storable
 
 # Beyond these limits, a body could exceed jsonb's maximum size or the worker's recursion limit.
 MAX_BODY_LENGTH = 8 * 1024 * 1024
 MAX_DEPTH = 100
 
-_NUL_OR_SURROGATE = re.compile("[\0\ud800-\udfff]")
+_CONTAINERS = frozenset((dict, list))
 
 
 def _exact_float(text: str) -> float:
@@ -38,7 +39,11 @@ def encode(message: dict[str, Any]) -> bool:
     if not is_json or message["headers"].get("compression") or len(body) > MAX_BODY_LENGTH:
         return False
     try:
-        value = _parse(body if isinstance(body, str) else body.decode())
+        # Both conversions reject unescaped surrogates.
+        text = (body.encode() if isinstance(body, str) else body).decode()
+        if not is_storable(text):
+            return False
+        value = _parse(text)
         key_order = _extract_key_order(value, 0)
     except ValueError, RecursionError:
         return False
@@ -58,27 +63,22 @@ def decode(message: dict[str, Any]) -> None:
 def _extract_key_order(value: Any, depth: int) -> Any:
     """Returns a skeleton of the value that records the order of its dict keys.
 
-    Any part that contains no keys is replaced by 0. Raises ValueError if jsonb cannot store the
-    value.
+    Any part that contains no keys is replaced by 0. Raises ValueError if the value is nested too
+    deeply.
     """
-    if not value:
+    if not value or type(value) not in _CONTAINERS:
         return 0
-    if depth > MAX_DEPTH:
+    if depth >= MAX_DEPTH:
         raise ValueError("the value is nested too deeply")
     if type(value) is dict:
-        _check_string("".join(value))
-        return {key: _extract_key_order(item, depth + 1) for key, item in value.items()}
-    if type(value) is list:
-        items = [_extract_key_order(item, depth + 1) for item in value]
-        return items if any(items) else 0
-    if type(value) is str:
-        _check_string(value)
-    return 0
-
-
-def _check_string(text: str) -> None:
-    if _NUL_OR_SURROGATE.search(text):
-        raise ValueError("jsonb cannot store a NUL or a lone surrogate")
+        return {
+            key: _extract_key_order(item, depth + 1) if type(item) in _CONTAINERS else 0
+            for key, item in value.items()
+        }
+    if _CONTAINERS.isdisjoint(map(type, value)):
+        return 0
+    items = [_extract_key_order(item, depth + 1) for item in value]
+    return items if any(items) else 0
 
 
 def _restore_key_order(value: Any, key_order: Any) -> Any:
