@@ -15,6 +15,7 @@ import pytest
 from conftest import working
 
 import jobq
+import jobq.testing
 from jobq._db.sql_arguments import _SQL_TYPES
 from jobq._job import enqueue_options
 
@@ -183,6 +184,58 @@ def test_enqueue_middleware_cannot_replace_a_job(db, queue):
     send = jobq.job(queue=queue, around_enqueue=[replace])(lambda payload: None)
     with pytest.raises(TypeError, match="must not add, remove or replace jobs"):
         send.enqueue(db, "secret")
+
+
+def test_enqueue_middleware_can_change_some_payloads_and_ignore_others(db, queue):
+    def change(jobs):
+        jobs[0].payload["n"] += 10
+        jobs[1].payload = "sealed"
+        assert jobs[2] == jobq.NewJob(send.name, queue, {"n": 2}, {})
+        yield
+
+    send = jobq.job(queue=queue, around_enqueue=[change])(lambda payload: None)
+    payloads = [{"n": n} for n in range(4)]
+    send.enqueue_many(db, payloads)
+    assert jobq.testing.enqueued(db, send) == [{"n": 10}, "sealed", {"n": 2}, {"n": 3}]
+    assert payloads[0] == {"n": 0}
+
+
+def test_a_payload_is_checked_again_after_middleware_changes_it(db, queue):
+    def change(jobs):
+        jobs[0].payload.append(float("nan"))
+        yield
+
+    send = jobq.job(queue=queue, around_enqueue=[change])(lambda payload: None)
+    with pytest.raises(ValueError, match=r"payload\[0\] is NaN"):
+        send.enqueue(db, [])
+
+
+@pytest.mark.parametrize("when", ["before", "after"])
+def test_outer_middleware_sees_an_inner_middleware_error(db, queue, when):
+    seen = []
+
+    def outer(jobs):
+        try:
+            yield
+        except KeyError as error:
+            seen.append(error.args[0])
+            raise
+
+    def inner(jobs):
+        if when == "after":
+            yield
+        raise KeyError(when)
+
+    send = jobq.job(queue=queue, around_enqueue=[outer, outer, inner])(lambda payload: None)
+    with pytest.raises(KeyError):
+        send.enqueue(db, 1)
+    assert seen == [when, when]
+
+
+def test_middleware_must_yield_or_return_a_context_manager(db, queue):
+    send = jobq.job(queue=queue, around_enqueue=[lambda jobs: None])(lambda payload: None)
+    with pytest.raises(TypeError, match="must yield once or return a context manager"):
+        send.enqueue(db, 1)
 
 
 def test_perform_skips_middleware():

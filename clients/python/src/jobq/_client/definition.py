@@ -37,7 +37,13 @@ from .._job.enqueue_options import (
     ScheduleOptions,
 )
 from .._job.job import Job
-from .._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob
+from .._job.middleware import (
+    EnqueueMiddleware,
+    JobMiddleware,
+    NewJob,
+    defer_payload,
+    serialize_payload,
+)
 from .._job.payload import PayloadCodec
 from .._job.result_codec import RETURN_NOTHING, ResultCodec, codec_for
 from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
@@ -257,16 +263,15 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
         """Returns a plan that sends the serialized jobs inside the enqueue middleware."""
         if not self.around_enqueue:
             return send_jobs(function, queue, self.queue_options, texts, headers, merged, read)
+        scheduled = function == "schedule"
         jobs = [
-            NewJob(
-                self.name, queue, json.loads(text), dict(job_headers or {}), function == "schedule"
-            )
+            defer_payload(NewJob(self.name, queue, None, dict(job_headers or {}), scheduled), text)
             for text, job_headers in zip(texts, headers, strict=True)
         ]
 
         def in_middleware() -> QueryPlan[T]:
             with middleware.run_enqueue_middleware(self.around_enqueue, jobs):
-                texts = [to_jsonb(job.payload, path.format(n)) for n, job in enumerate(jobs)]
+                texts = [serialize_payload(job, path.format(n)) for n, job in enumerate(jobs)]
                 headers = [job.headers for job in jobs]
                 plan = send_jobs(function, queue, self.queue_options, texts, headers, merged, read)
                 return (yield from plan)

@@ -7,15 +7,19 @@ manager. Both forms work with sync and async code. The first in a list is the ou
 import contextlib
 import dataclasses
 import inspect
+import json
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from .._db.value_check import to_jsonb
 from ..errors import raise_if_outcome
 from .job import Job
 from .run import JobRun
 
 AnyContextManager = contextlib.AbstractContextManager[Any]
 MiddlewareResult = Iterator[None] | AnyContextManager
+
+_DEFERRED = "_payload_text"  # the attribute that holds a NewJob's JSON until its payload is read
 
 
 @dataclasses.dataclass
@@ -35,6 +39,29 @@ class NewJob:
 
     If so, all of its future jobs get this payload and these headers.
     """
+
+    if not TYPE_CHECKING:  # type checkers should still flag misspelled names
+
+        def __getattr__(self, name: str) -> Any:
+            if name != "payload" or _DEFERRED not in vars(self):
+                raise AttributeError(f"'NewJob' object has no attribute {name!r}")
+            self.payload = json.loads(vars(self).pop(_DEFERRED))
+            return self.payload
+
+
+def defer_payload(job: NewJob, text: str) -> NewJob:
+    """Gives the job a payload that is parsed on first use, since most middleware never reads it."""
+    attributes = vars(job)
+    attributes[_DEFERRED] = text
+    del attributes["payload"]
+    return job
+
+
+def serialize_payload(job: NewJob, path: str) -> str:
+    """Returns the payload as JSON. It is checked again if middleware has read or replaced it."""
+    attributes = vars(job)
+    text: str | None = None if "payload" in attributes else attributes.get(_DEFERRED)
+    return text or to_jsonb(job.payload, path)
 
 
 JobMiddleware = Callable[[Job], MiddlewareResult]
@@ -81,44 +108,64 @@ def _to_context_manager(middleware: Callable[[Any], Any]) -> Callable[[Any], Any
         raise_if_outcome((yield from middleware(argument)))
 
     def from_function(argument: object) -> AnyContextManager:
-        manager: AnyContextManager = middleware(argument)
+        manager = middleware(argument)
         raise_if_outcome(manager)
+        if not isinstance(manager, contextlib.AbstractContextManager):
+            raise TypeError(
+                "middleware must yield once or return a context manager, but it returned"
+                f" {type(manager).__name__}"
+            )
         return manager
 
     return from_generator if inspect.isgeneratorfunction(middleware) else from_function
 
 
-@contextlib.contextmanager
-def _run_middleware(
-    chain: MiddlewareChain, argument: object, is_failure: Callable[[BaseException], bool]
-) -> Iterator[None]:
-    """Runs the block inside the middleware, which can replace an error but not suppress it.
+class _EnteredChain:
+    """Starts the middleware at once, and resumes it when a `with` block on this object exits.
 
-    `is_failure` is called with each error before the next middleware is resumed. The block's own
-    error is raised in the middleware only if `is_failure` returns True.
+    Middleware can replace the block's error but not suppress it. `is_failure` is called with each
+    error before the next middleware is resumed. The block's own error is raised in the middleware
+    only if `is_failure` returns True.
+
+    This does the work of an ExitStack, which would cost about as much as the rest of a short job.
     """
 
-    def observe(kind: object, error: BaseException | None, traceback: object) -> None:
-        if error is not None:
-            is_failure(error)
-
-    raised = None
-    try:
-        with contextlib.ExitStack() as stack:
+    def __init__(
+        self, chain: MiddlewareChain, argument: object, is_failure: Callable[[BaseException], bool]
+    ) -> None:
+        self._is_failure = is_failure
+        self._entered: list[AnyContextManager] = []
+        try:
             for middleware in chain:
-                stack.push(observe)
-                stack.enter_context(middleware(argument))
+                manager = middleware(argument)
+                manager.__enter__()
+                self._entered.append(manager)
+        except BaseException as error:
+            is_failure(error)
+            self.resume(error)
+            raise
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        self.resume(error if error is not None and self._is_failure(error) else None)
+
+    def resume(self, error: BaseException | None) -> bool:
+        """Resumes the middleware, innermost first. Returns True if no error is left."""
+        while self._entered:
+            manager = self._entered.pop()
             try:
-                yield
-            except BaseException as error:
-                raised = error
-                if is_failure(error):
-                    raise
-        if raised is not None:
-            raise raised
-    finally:
-        # Break the reference cycle through the traceback, which keeps the handler's locals alive.
-        del raised
+                if error is None:
+                    manager.__exit__(None, None, None)
+                elif manager.__exit__(type(error), error, error.__traceback__):
+                    error = None
+            except BaseException as replacement:
+                self._is_failure(replacement)
+                if self.resume(replacement):
+                    return True
+                raise
+        return error is None
 
 
 @contextlib.contextmanager
@@ -131,25 +178,23 @@ def run_job_middleware(run: JobRun) -> Iterator[None]:
     def is_failure(error: BaseException) -> bool:
         return run.settle(error) in ("failed", "timeout")
 
-    with (
-        contextlib.ExitStack() as scopes,
-        _run_middleware(run.definition.around_job, Job(run), is_failure),
-    ):
-        try:
-            yield
-        except BaseException as error:
-            scopes.enter_context(run.scopes.outside_handler())
+    entered = _EnteredChain(run.definition.around_job, Job(run), is_failure)
+    try:
+        yield
+    except BaseException as error:
+        with run.scopes.outside_handler(), entered:
             if run.outcome != "timeout":
                 raise
             # Report the abort as a timeout, but keep the traceback to show where the handler was.
             message = f"{run.name} timed out"
             raise TimeoutError(message).with_traceback(error.__traceback__) from None
+    entered.resume(None)
 
 
 @contextlib.contextmanager
 def run_enqueue_middleware(chain: MiddlewareChain, jobs: list[NewJob]) -> Iterator[None]:
     exposed_jobs = list(jobs)
-    with _run_middleware(chain, exposed_jobs, lambda error: True):
+    with _EnteredChain(chain, exposed_jobs, lambda error: True):
         # We only store the original job objects. If middleware replaced one with an encrypted copy
         # and we ignored that, the payload would be stored as plaintext.
         if list(map(id, exposed_jobs)) != list(map(id, jobs)):
