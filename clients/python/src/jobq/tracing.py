@@ -12,6 +12,8 @@ from ._job.middleware import NewJob
 
 _ERROR_OUTCOMES = ("failed", "timeout", "lost")
 
+_tracer = trace.get_tracer("jobq")  # also works if the provider is set later
+
 
 def around_enqueue(jobs: list[NewJob]) -> Iterator[None]:
     """Enqueue middleware that stores the current trace context and baggage in each job's headers.
@@ -35,8 +37,9 @@ def around_job(job: Job) -> Iterator[None]:
     The handler also gets that span's baggage. The new span's `jobq.outcome` attribute is
     `job.outcome`. Only a run that fails, times out or loses its lease is an error.
     """
-    extracted = propagate.extract(job.headers, context.get_current())
-    producer = trace.get_current_span(propagate.extract(job.headers)).get_span_context()
+    without_span = trace.set_span_in_context(trace.INVALID_SPAN, context.get_current())
+    extracted = propagate.extract(job.headers, without_span)
+    producer = trace.get_current_span(extracted).get_span_context()
     token = context.attach(trace.set_span_in_context(trace.get_current_span(), extracted))
     try:
         yield from _in_span(job, producer)
@@ -45,7 +48,7 @@ def around_job(job: Job) -> Iterator[None]:
 
 
 def _in_span(job: Job, producer: trace.SpanContext) -> Iterator[None]:
-    with trace.get_tracer("jobq").start_as_current_span(
+    with _tracer.start_as_current_span(
         f"process {job.queue}",
         kind=trace.SpanKind.CONSUMER,
         links=[trace.Link(producer)] if producer.is_valid else [],
