@@ -60,7 +60,9 @@ def test_invalid_suspend_or_cool_down_fails_the_job(db, queue, jobs):
 def test_log_buffer_drops_the_oldest_lines_on_overflow():
     run = JobRun(1, "1", "job", "queue", None)
     run.writer = InMemoryWriter({}, None, None)
-    run.buffer_update(list(map(str, range(100_007))), None)
+    run.buffer_update(list(map(str, range(100_005))), None)
+    run.buffer_line("100005")
+    run.buffer_line("100006")
     lines, _ = run.updates.take_log()
     assert (lines[0], lines[-2]) == ("7", "100006")
     assert "dropped 7 earlier log lines" in lines[-1]

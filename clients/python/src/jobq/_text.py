@@ -86,6 +86,8 @@ def to_json(value: object) -> str:
     text = _encode(value)
     if not text.isascii():
         text = text.encode(errors="backslashreplace").decode()
+    if type(value) is str:
+        return text
     return _expand_large_floats(text) if "e+" in text and _FINAL_EXPONENT.search(text) else text
 
 

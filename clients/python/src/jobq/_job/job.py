@@ -15,7 +15,7 @@ from .._db.json import as_stored
 from .._db.value_check import Mode, WrongType, to_jsonb
 from .._db.values import Time
 from .._literals import AbortReason, RunOutcome
-from .._text import Interval
+from .._text import Interval, to_json
 from ..errors import Discard, Snooze, StepFailed, raise_if_outcome, unwrap_exception_group
 from . import step_attempts, waits
 from .actions import CHECKPOINT_STEP
@@ -229,9 +229,13 @@ class Job[P = Any]:
         An error is logged as text. The call returns immediately, and lines are sent in the
         background.
         """
-        if isinstance(line, BaseException):
-            line = error_text(line)
-        self._run.buffer_update(lines=[to_jsonb(line, "line", Mode.DISPLAY)])
+        if type(line) is str:
+            text = to_json(line)
+        elif isinstance(line, BaseException):
+            text = to_json(error_text(line))
+        else:
+            text = to_jsonb(line, "line", Mode.DISPLAY)
+        self._run.buffer_line(text)
 
     def set_cost(self, cost: int) -> None:
         """Reports this attempt's actual cost, such as the API tokens it used.

@@ -607,6 +607,14 @@ class JobRun(Lifecycle):
         self.updates.add(lines, cost, progress)
         self.writer.on_update_buffered(self)
 
+    def buffer_line(self, line: str) -> None:
+        """Like `buffer_update`, but faster, because handlers may log in a tight loop."""
+        if self.updates is None:
+            self.buffer_update([line])
+        else:
+            self.updates.add_line(line)
+            self.writer.on_update_buffered(self)
+
     def set_awaiting_tx(self, awaiting: bool) -> None:
         """Starts or ends the wait for a transaction, which may take half of the remaining time.
 

@@ -31,6 +31,12 @@ class UpdateBuffer:
             if progress is not None:
                 self._progress = progress
 
+    def add_line(self, line: str) -> None:
+        with self._lock:
+            if len(self._lines) == MAX_BUFFERED_LINES:
+                self._dropped_lines += 1
+            self._lines.append(line)
+
     def take_log(self) -> tuple[list[str], int | None]:
         """Removes and returns the lines and the cost."""
         with self._lock:

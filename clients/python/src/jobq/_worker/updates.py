@@ -4,9 +4,11 @@ Updates are flushed periodically, and along with any other operation on the job.
 they stay in the job's bounded buffer.
 """
 
+import bisect
+import itertools
 import math
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from .._job.actions import Action
@@ -38,16 +40,14 @@ def split_update(update: Operation) -> list[Operation]:
     return [_log_update(update.run, first, seq - len(second)), _log_update(update.run, second, seq)]
 
 
-def _split_by_size[T](items: Iterable[T], size_of: Callable[[T], int], limit: int) -> list[list[T]]:
+def _split_by_size[T](items: list[T], size_of: Callable[[T], int], limit: int) -> list[list[T]]:
     """Splits items into consecutive slices, starting a new slice whenever one reaches `limit`."""
-    slices: list[list[T]] = []
-    size = limit
-    for item in items:
-        if size >= limit:
-            slices.append([])
-            size = 0
-        slices[-1].append(item)
-        size += size_of(item)
+    offsets = list(itertools.accumulate(map(size_of, items), initial=0))
+    slices, start = [], 0
+    while start < len(items):
+        stop = bisect.bisect_left(offsets, offsets[start] + limit, start + 1)
+        slices.append(items[start:stop])
+        start = stop
     return slices
 
 
