@@ -88,6 +88,29 @@ test('enqueueMany() requires one headers object per payload, even with middlewar
 	assert.deepEqual(await jobq.enqueued(db, job), []);
 });
 
+test('enqueue middleware can change some payloads and ignore others', async (t) => {
+	const change = (jobs, next) => {
+		jobs[0].payload.n += 10;
+		jobs[1].payload = 'sealed';
+		delete jobs[2].payload;
+		jobs[2].payload = 'redefined';
+		assert.deepEqual({ ...jobs[3] }.payload, { n: 3 });
+		return next();
+	};
+	const job = jobq.defineJob('any', { queue: await queue(t), aroundEnqueue: [change] });
+	const payloads = [0, 1, 2, 3, 4].map((n) => ({ n }));
+	await job.enqueueMany(db, payloads);
+	const stored = [{ n: 10 }, 'sealed', 'redefined', { n: 3 }, { n: 4 }];
+	assert.deepEqual(await jobq.enqueued(db, job), stored);
+	assert.deepEqual(payloads[0], { n: 0 });
+});
+
+test('a payload is checked again after middleware changes it', async (t) => {
+	const aroundEnqueue = [(jobs, next) => jobs[0].payload.push(NaN) && next()];
+	const job = jobq.defineJob('any', { queue: await queue(t), aroundEnqueue });
+	await assert.rejects(job.enqueue(db, []), /payload\[0\] is not JSON-serializable/);
+});
+
 test('nothing is enqueued if middleware replaces a job or calls next() too late', async () => {
 	const unused = { query: () => assert.fail('the call reached the database') };
 	const enqueue = (middleware) =>
