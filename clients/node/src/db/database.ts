@@ -185,9 +185,16 @@ export async function queryValue(
 	return (await queryRows(db, text, values))[0]?.value ?? null;
 }
 
+const CONTROL_OR_SURROGATE = /[^ -\ud7ff\ue000-\uffff]/;
+
+// Without such characters, JSON has the same escapes as an array element. JSON.stringify() is much
+// faster than replace() if there are many quotes, as in log lines.
+const quoteElement = (text: string) =>
+	CONTROL_OR_SURROGATE.test(text) ? `"${text.replace(/[\\"]/g, '\\$&')}"` : JSON.stringify(text);
+
 // Formats the values as a PostgreSQL array literal.
 export function arrayLiteral(values: readonly unknown[]): string {
-	const quoted = (value: unknown) => `"${String(value).replace(/[\\"]/g, '\\$&')}"`;
+	const quoted = (value: unknown) => quoteElement(String(value));
 	return `{${values.map((value) => (value == null ? 'NULL' : quoted(value))).join()}}`;
 }
 
