@@ -2,6 +2,7 @@ package jobq
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"math"
 
@@ -56,7 +57,7 @@ func (j *Job) encodeReport(what string, value any) ([]byte, error) {
 	case error:
 		return json.Marshal(errtext.Format(v))
 	case string:
-		return json.Marshal(pgjson.Escape(v))
+		return jsontext.AppendQuote(make([]byte, 0, len(v)+2), pgjson.Escape(v))
 	}
 	text, problem := pgjson.EncodeForDisplay("value", value)
 	if problem == nil {

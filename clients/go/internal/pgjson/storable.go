@@ -96,6 +96,9 @@ func findInJSON(text []byte, matches func([]byte) bool) (path string, part []byt
 
 // Escape writes NUL and invalid UTF-8 as in a Go string literal, such as \xff.
 func Escape(text string) string {
+	if unstorableReason(text) == "" { // much faster than examining each character
+		return text
+	}
 	return errtext.Escape(text, func(c rune) bool { return c == 0 })
 }
 
