@@ -3,8 +3,7 @@
 # search, and each variant that disables a rule must violate the invariant listed for it. An
 # incomplete search or a different violation counts as a failure.
 #
-#	bash test/spin/run.sh           the CI set: 1-2 minutes, two searches at a time, up to 1.5 GB
-#	each
+#	bash test/spin/run.sh           small bounds: 1-2 minutes, two searches of up to 1.5 GB each
 #	bash test/spin/run.sh --soak    adds larger bounds: half an hour, up to 8 GB
 #	bash test/spin/run.sh NAME...   only the variants that match these shell patterns
 #
