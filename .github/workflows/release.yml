@@ -48,7 +48,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        name: [libraries, portable, debian-12, debian-13, image-17, image-18]
+        name: [libraries, portable, debian-12, debian-13, image-17, image-18, image-19]
         arch: [amd64, arm64]
         exclude:
           - { name: libraries, arch: arm64 }
@@ -61,6 +61,7 @@ jobs:
           - { name: debian-13, script: debian.sh out, container: 'debian:13' }
           - { name: image-17, script: 'images.sh out postgres:17 "$IMAGE"' }
           - { name: image-18, script: 'images.sh out postgres:18 "$IMAGE"' }
+          - { name: image-19, script: 'images.sh out postgres:19 "$IMAGE"' }
     env:
       IMAGE: ${{ vars.IMAGE_REGISTRY || 'localhost' }}/${{ github.repository }}
     steps:

@@ -3,11 +3,13 @@
 # Runs a job in one image and inspects the files in the other. Then tries the setups in
 # doc/operations/docker.md. Run it as root on Debian. It cleans up after itself.
 #
-#	bash test/packaging/image.sh
+#	bash test/check.sh image      with PostgreSQL 17, the Dockerfile's default
+#	bash test/check.sh image 19   with another version that chroot.sh supports
 set -eu
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . test/lib/blocks.sh
 . test/lib/release.sh
+major=${1:-17}
 command -v buildah >/dev/null || apt-get install -y --no-install-recommends buildah >/dev/null
 store=$(mktemp -d /var/tmp/jobq-images.XXXXXX)
 export BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$store/storage.conf
@@ -37,37 +39,39 @@ has_licenses()
 	done
 }
 
-# Build a stand-in for the official image from Debian's PostgreSQL 17, adding the two things our
+# Build a stand-in for the official image from Debian's PostgreSQL, adding the two things our
 # Dockerfile relies on: PG_MAJOR and a version-independent postgresql.conf.sample. It includes Go
 # and CA certificates, so that it can double as the Go image.
-root=$(bash test/packaging/chroot.sh -w -k -t -p 17 \
+root=$(bash test/packaging/chroot.sh -w -k -t -p "$major" \
 	'apt-get update && apt-get install -y ca-certificates' | sed -n 's/^kept: //p')
 [ -n "$root" ] || die 'could not create the base system'
 mv "$root/jobq" "$store/jobq"
-mv "$root/usr/share/postgresql/17/postgresql.conf.sample" "$root/usr/share/postgresql/"
-ln -s ../postgresql.conf.sample "$root/usr/share/postgresql/17/"
+mv "$root/usr/share/postgresql/$major/postgresql.conf.sample" "$root/usr/share/postgresql/"
+ln -s ../postgresql.conf.sample "$root/usr/share/postgresql/$major/"
 base=$(buildah from scratch)
 buildah copy -q "$base" "$root" / >/dev/null
-buildah config --env PG_MAJOR=17 --env PATH=/usr/lib/postgresql/17/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$base"
-buildah commit -q "$base" jobq-base:17 >/dev/null
+buildah config --env PG_MAJOR="$major" \
+	--env PATH="/usr/lib/postgresql/$major/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" "$base"
+buildah commit -q "$base" "jobq-base:$major" >/dev/null
 buildah config --env PATH=/opt/bin:/usr/bin:/bin "$base"
 buildah commit -q "$base" jobq-go >/dev/null
 export GO_IMAGE=localhost/jobq-go
 buildah rm "$base" >/dev/null
 
 prepare_release "$store/jobq"
-bash "$store/jobq/scripts/release/images.sh" "$store/out" localhost/jobq-base:17 localhost/Owner/jobq >"$store/log" 2>&1 ||
+bash "$store/jobq/scripts/release/images.sh" "$store/out" "localhost/jobq-base:$major" \
+	localhost/Owner/jobq >"$store/log" 2>&1 ||
 	die "could not build the images: $(tail -30 "$store/log")"
 # Reload the images from the saved archives, so that we test what users will download.
 buildah rmi -a -f >/dev/null
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
-for tag in "$version"-pg17{,-extension}; do
+for tag in "$version-pg$major"{,-extension}; do
 	buildah pull -q "docker-archive:$store/out/jobq-image-$tag-$(dpkg --print-architecture).tar" >/dev/null
 	address=$(buildah inspect --type image --format '{{index .OCIv1.Config.Labels "org.opencontainers.image.source"}}' "localhost/owner/jobq:$tag")
 	[ "$address" = "$RELEASE_URL" ] || die "image $tag has the wrong source label: $address"
 done
 
-c=$(buildah from "localhost/owner/jobq:$version-pg17")
+c=$(buildah from "localhost/owner/jobq:$version-pg$major")
 [[ $(buildah run "$c" -- jobq-run --version) == *"$version"* ]] || die 'jobq-run --version failed'
 buildah run "$c" -- grep -q '^tcp_keepalives_idle' /usr/share/postgresql/postgresql.conf.sample || die 'TCP keepalives are not configured'
 # shellcheck disable=SC2016 # expanded by the inner shell
@@ -81,7 +85,7 @@ state=$(buildah run "$c" -- setpriv --reuid=postgres --regid=postgres --init-gro
 	pg_ctl -D /tmp/data -m fast -w stop >/dev/null')
 [ "$state" = completed ] || die "expected the job to be completed, got: $state"
 
-e=$(buildah from "localhost/owner/jobq:$version-pg17-extension")
+e=$(buildah from "localhost/owner/jobq:$version-pg$major-extension")
 files=$(cd "$(buildah mount "$e")" && find . -type f | sort)
 [ "$(grep -cxE './(lib/jobq.so|share/extension/jobq.control)' <<<"$files")" = 2 ] || die "the extension image is incomplete: $files"
 [ "$(grep -cvE '^./(lib/jobq|share/extension/jobq|licenses/)' <<<"$files")" = 0 ] || die "the extension image has unexpected files: $files"
@@ -90,7 +94,7 @@ has_licenses "$e" /licenses
 echo 'ok: both images build, and a job runs in the server image'
 
 # One image combines the manual's additions, so that they can be tested in a single container.
-buildah tag "localhost/owner/jobq:$version-pg17" postgres-jobq
+buildah tag "localhost/owner/jobq:$version-pg$major" postgres-jobq
 mkdir "$store/extended"
 blocks doc/operations/docker.md 'Add pgvector or PostGIS' dockerfile >"$store/extended/Dockerfile"
 {
