@@ -1,7 +1,6 @@
 # Runs the demo in containers: PostgreSQL with jobq, the dashboard and a sample application.
 #
-#	docker compose up               prints a sign-in link; Ctrl-C stops the demo but keeps its
-#	data
+#	docker compose up               prints a sign-in link; Ctrl-C stops it but keeps the data
 #	docker compose exec postgres psql -U postgres demo
 #	docker compose down --volumes   removes the containers and their data
 #
@@ -14,7 +13,7 @@ services:
     environment:
       POSTGRES_PASSWORD: &password secret # the server has no published port
     volumes:
-      - data:/var/lib/postgresql/data
+      - data:/var/lib/postgresql/data # from PostgreSQL 18, mount /var/lib/postgresql instead
     healthcheck:
       # Check over TCP, because the Unix socket is up before the cluster is fully initialized.
       test: [CMD, pg_isready, --host, 127.0.0.1]

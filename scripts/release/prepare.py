@@ -38,7 +38,8 @@ sudo apt-get install -y ./postgresql-17-jobq_*.deb
 
 Then [load the extension](#load-the-extension). For Docker, download
 `jobq-image-{version}-pg17-amd64.tar.gz` from the same place, pass it to `docker load -i`, and use
-the name that it prints. For the development server or your own build, get a checkout:
+the name that it prints. There are images for PostgreSQL 18 and 19, too. For the development server
+or your own build, get a checkout:
 
 ```shell untested
 git clone --branch v{version} {url}.git jobq
