@@ -93,6 +93,11 @@ has_licenses "$c" /usr/local/share/doc/jobq
 has_licenses "$e" /licenses
 echo 'ok: both images build, and a job runs in the server image'
 
+if [ "$major" = 19 ]; then
+	echo "skipped: the manual's setups, as Debian has no pgvector or PostGIS for PostgreSQL 19 yet"
+	exit
+fi
+
 # One image combines the manual's additions, so that they can be tested in a single container.
 buildah tag "localhost/owner/jobq:$version-pg$major" postgres-jobq
 mkdir "$store/extended"
