@@ -26,7 +26,7 @@ install_jars()
 # eventually COMMAND...: waits until the command succeeds.
 eventually()
 {
-	local end=$((SECONDS + 60))
+	local end=$((SECONDS + 60 * ${JOBQ_TIMEOUT_SCALE:-1}))
 	until "$@"; do
 		((SECONDS < end)) || return 1
 		sleep 0.1
