@@ -127,7 +127,7 @@ run_all()
 	for name in "${chosen[@]}"; do
 		slots=${JOBQ_JOBS:-$(($(nproc) + 1))}
 		# Run the library suites alone. They saturate the CPU, and extra load makes leases expire.
-		[[ $name != libraries* && $name != sweep* ]] || slots=1
+		[[ $name != @(libraries|sweep|chaos)* ]] || slots=1
 		while [ "$(jobs -rp | wc -l)" -ge "$slots" ]; do
 			wait -n
 		done

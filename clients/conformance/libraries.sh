@@ -5,7 +5,7 @@
 #	libraries.sh                  everything
 #	libraries.sh go scenarios     selected parts: node, python, go, scenarios, values
 #	libraries.sh --chaos          only the scenarios, including slow and mixed-language runs,
-#	                              followed by repeats.py
+#	                              followed by repeats.py; --chaos-sample runs one fault per library
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
 #	libraries.sh --programs       only programs.py and rounds.py; --soak runs far more programs
 #	libraries.sh --stalls         only the checks for stalls; --stalls-sample runs a few of them
@@ -97,6 +97,12 @@ part_chaos()
 	local status=0
 	runner run.py --chaos node python go node+python python+go go+node || status=1
 	runner repeats.py node python go threads && return $status
+}
+
+part_chaos-sample()
+{
+	runner repeats.py node deploy && runner repeats.py python disconnect &&
+		runner repeats.py threads restart && runner repeats.py go kill
 }
 
 part_sweep()

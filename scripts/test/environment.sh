@@ -14,7 +14,7 @@ bash scripts/install-deps.sh test || exit 1
 jobq_build || exit 1
 home=$JOBQ_TMP/home
 tests=(sql/dequeue.sql test/isolation/specs/claims.spec test/pgtap/api.sql test/t/060_metrics.pl
-	reference-short --calls 20)
+	reference --calls 20)
 [ "${1:-}" != --soak ] || tests=(quick)
 
 # Listen on a TCP port and a Unix socket, print the port, and log each connection.
