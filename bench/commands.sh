@@ -54,7 +54,7 @@ start()
 # Prints the median, smallest and largest argument.
 summary()
 {
-	printf '%.1f (%.1f to %.1f)' "$(median "$@")" "$(printf '%s\n' "$@" | sort -g | head -1)" \
+	printf '%.2f (%.2f to %.2f)' "$(median "$@")" "$(printf '%s\n' "$@" | sort -g | head -1)" \
 		"$(printf '%s\n' "$@" | sort -g | tail -1)"
 }
 
@@ -69,16 +69,20 @@ SELECT jobq.create_queue('q', keep_completed => '30 days'), jobq.set_handler('q'
 SQL
 
 declare -A cpu delay
+ratios=()
 for round in $(seq "$ROUNDS"); do
 	idle=$(cpu_used)
-	for who in pg_cron command handler; do
-		start $who '1 second'
+	order=(pg_cron command)
+	((round % 2)) || order=(command pg_cron)
+	for who in "${order[@]}" handler; do
+		start "$who" '1 second'
 		cpu[$who]+=" $(divide $(($(cpu_used) - idle)) $((DURATION * 1000)))"
 		sql -c "SELECT FROM jobq.unschedule('run')" -c 'SELECT FROM cron.job, cron.unschedule(jobid)'
 		[ "$(sql -c "SELECT count(*) FROM runs WHERE who = '$who'")" -gt $((round * DURATION)) ] ||
 			jobq_die "$who has missed runs"
 		note "$who: ${cpu[$who]##* } ms per run"
 	done
+	ratios+=("$(divide "${cpu[command]##* }" "${cpu[pg_cron]##* }")")
 done
 
 sql -c 'TRUNCATE runs'
@@ -95,4 +99,5 @@ ms per run|server CPU|start delay
 pg_cron|$(summary ${cpu[pg_cron]})|$(summary ${delay[pg_cron]})
 schedule_sql|$(summary ${cpu[command]})|$(summary ${delay[command]})
 function handler|$(summary ${cpu[handler]})|
+schedule_sql / pg_cron, by round|$(summary "${ratios[@]}")|
 EOF

@@ -1,10 +1,10 @@
 #!/bin/bash
-# Compares jobq's worker libraries with other job queues, and writes doc/internals/comparison.md
-# with its plot.
+# Compares jobq's worker libraries with other job queues, and writes doc/internals/comparison.md,
+# its plot and bench/peers/results.md.
 #
 #	bash bench/peers.sh [PEER...]            start a new comparison
 #	bash bench/peers.sh --resume [PEER...]   run only the measurements that are missing or failed
-#	bash bench/peers.sh --report             regenerate the page from the saved results
+#	bash bench/peers.sh --report             regenerate the pages from the saved results
 #
 # The peers are graphile-worker, pg-boss, bullmq, dbos, procrastinate, pgmq, celery, dramatiq,
 # taskiq, saq, arq, pgqueuer, django-tasks-db, river, and bare (SQL without a queue). By default,
@@ -12,20 +12,23 @@
 # same temporary server. To measure jobq alone, name it as the only peer.
 #
 # Environment:
-#	PARTS="local cloud single requests burst rate latency groups snapshot slow"
-#	             the first two run the workloads below, and the others run no-op jobs
+#	PARTS="headline local cloud single requests burst rate latency groups snapshot slow"
+#	             headline is the summary, local and cloud run the workloads below, and the others
+#	             run no-op jobs
 #	WORKLOADS="wait idle insert progress steps children payload transaction query
 #	           web gather web-order noop order"
 #	LANGUAGES="node python asyncio django go"
+#	PAIRS=5      pairs of runs for each row of the summary
+#	HEADLINE_SECS=10   duration of each of those runs
 #	RUNS=3       runs of the main measurements; the others run once
 #	REPEAT=all   repeat every measurement, not only the main ones
 #	SECS=2       base duration of a measurement; some parts use a multiple
 #	SNAPSHOT_SECS=300  duration of the long transaction
-#	MINUTES=45   stop repeating measurements after this long; raise it along with RUNS or SECS
+#	MINUTES=75   stop repeating measurements after this long; raise it along with RUNS or SECS
 #	PEERS_DIR    where the peers are installed (default: ~/.cache/jobq-peers)
 #	RESULTS      where results are saved after each measurement (default: $PEERS_DIR/results.json);
 #	             a new comparison keeps the previous file as a numbered backup
-#	OUT=DIR      output directory for the page and its plot (default: doc/internals)
+#	OUT=DIR      write the pages and the plot under this directory instead of the checkout
 set -euo pipefail
 
 mode=new
@@ -33,16 +36,15 @@ case ${1:-} in
 	--resume | --report) mode=${1#--}; shift ;;
 	-*) echo 'usage: peers.sh [--resume | --report] [PEER...]' >&2; exit 2 ;;
 esac
-export SECS=${SECS:-2} RUNS=${RUNS:-3} MINUTES=${MINUTES:-45} PEERS=$*
-export SNAPSHOT_SECS=${SNAPSHOT_SECS:-300}
+export SECS=${SECS:-2} RUNS=${RUNS:-3} MINUTES=${MINUTES:-75} PEERS=$*
+export PAIRS=${PAIRS:-5} HEADLINE_SECS=${HEADLINE_SECS:-10} SNAPSHOT_SECS=${SNAPSHOT_SECS:-300}
 export PYTHONDONTWRITEBYTECODE=1
 
 CDPATH='' cd "$(dirname "$0")/.."
 . bench/peers/paths.sh
 python=$PEERS_DIR/python/bin/python
 results=${RESULTS:-$PEERS_DIR/results.json}
-out=${OUT:-doc/internals}
-mkdir -p "$out"
+out=${OUT:-.}
 [ "$mode" != report ] || exec "$python" bench/peers/report.py "$results" "$out"
 
 bash scripts/install-deps.sh demo libraries

@@ -22,6 +22,16 @@ def version(*command):
     return re.search(r"\d+[.\w]*", subprocess.check_output(command, text=True))[0]
 
 
+def commit() -> str:
+    """Returns the checkout's abbreviated hash, with "-dirty" if its code has local changes."""
+
+    def git(*words: str) -> str:
+        return subprocess.run(["git", *words], capture_output=True, text=True).stdout.strip()
+
+    changed = git("status", "--porcelain", "--", "src", "clients")
+    return (git("rev-parse", "--short=8", "HEAD") or "unknown") + "-dirty" * bool(changed)
+
+
 def software():
     found = [
         f"Linux {platform.release().split('-')[0]}",

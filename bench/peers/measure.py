@@ -47,14 +47,17 @@ def attempt(step, run):
 
 def load(path):
     """Returns the saved results, or empty results for a new comparison."""
-    options = {name: float(os.environ[name]) for name in ("SECS", "SNAPSHOT_SECS")}
+    options = {name: float(os.environ[name]) for name in ("SECS", "HEADLINE_SECS", "SNAPSHOT_SECS")}
     if path.exists():
         saved = json.loads(path.read_text())
         if saved["options"] != options:
             sys.exit(f"error: to resume, use the same options as before: {saved['options']}")
+        if saved["commit"] != machine.commit():
+            sys.exit(f"error: to resume, use the same commit as before: {saved['commit']}")
         return saved
     return {
         "date": time.strftime("%Y-%m-%d", time.gmtime()),
+        "commit": machine.commit(),
         "hardware": machine.hardware(),
         "software": machine.software(),
         "options": options,

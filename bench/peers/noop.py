@@ -1,7 +1,6 @@
 """Measures no-op jobs, with producers and workers running at the same time."""
 
 import contextlib
-import functools
 import os
 import random
 import statistics
@@ -144,14 +143,19 @@ def latency(peer, fleet):
     )
 
 
+def single(peer: Peer, fleet: Fleet, seconds: float) -> dict[str, float]:
+    """Measures one worker's peak rate, with producers that enqueue one job at a time."""
+    # Node.js needs a longer warm-up, because each producer runs its own JIT compiler.
+    produce_one_by_one(fleet, (2.5 if peer.language == "node" else 0.5) * SECONDS)
+    peer.analyze()
+    return measure(peer, fleet, lambda: produce_one_by_one(fleet, seconds))
+
+
 def part_single(peer):
     """Measures single-job enqueues: first at one worker's peak rate, then under a steady load."""
     peer.prepare()
     with running(peer, PRODUCERS) as fleet:
-        # Node.js needs a longer warm-up, because each producer runs its own JIT compiler.
-        produce_one_by_one(fleet, (2.5 if peer.language == "node" else 0.5) * SECONDS)
-        peer.analyze()
-        result = measure(peer, fleet, lambda: produce_one_by_one(fleet, SECONDS))
+        result = single(peer, fleet, SECONDS)
         peer.keep("single", **result)
         if result["rate"] < STEADY_RATE / STEADY_WORKERS:
             return
@@ -166,24 +170,26 @@ def part_single(peer):
             peer.keep("steady", **result)
 
 
-def part_concurrent(part: str, callers: int, peer: Peer) -> None:
-    """Measures single-job enqueues by many callers in one process, locally and in the cloud."""
+def concurrent(peer: Peer, callers: int, setting: str, seconds: float) -> dict[str, float]:
+    """Measures single-job enqueues by many callers in one process."""
 
-    def produce(fleet: Fleet, seconds: float) -> None:
-        end = time.monotonic() + seconds
+    def produce(duration: float) -> None:
+        end = time.monotonic() + duration
         while (now := time.monotonic()) < end:
             if not fleet.busy and fleet.next - fleet.done < 5 * BATCH:
                 fleet.add(BATCH, callers, command="concurrently")
             fleet.listen(end - now)
 
-    results = {}
-    for setting in "local", "cloud":
-        peer.prepare(slow=setting == "cloud")
-        with running(peer, PEERS_POOL=str(POOL_SIZE), **addresses(setting)) as fleet:
-            produce(fleet, SECONDS)
-            peer.analyze()
-            results[setting] = measure(peer, fleet, functools.partial(produce, fleet, SECONDS))
-    peer.keep(part, **results["local"], cloud=results["cloud"]["rate"])
+    peer.prepare(slow=setting == "cloud")
+    with running(peer, PEERS_POOL=str(POOL_SIZE), **addresses(setting)) as fleet:
+        produce(SECONDS)
+        peer.analyze()
+        return measure(peer, fleet, lambda: produce(seconds))
+
+
+def part_concurrent(part: str, callers: int, peer: Peer) -> None:
+    local, cloud = (concurrent(peer, callers, where, SECONDS) for where in ("local", "cloud"))
+    peer.keep(part, **local, cloud=cloud["rate"])
 
 
 def part_latency(peer):
@@ -192,14 +198,18 @@ def part_latency(peer):
         latency(peer, fleet)
 
 
-def part_rate(peer):
+def bulk(peer: Peer, seconds: float) -> dict[str, float]:
     """Measures one worker's peak throughput with bulk enqueueing."""
     peer.prepare()
     with running(peer) as fleet:
         warm_up(peer, fleet)
-        result = measure(peer, fleet, lambda: produce_for(fleet, SECONDS))
+        result = measure(peer, fleet, lambda: produce_for(fleet, seconds))
         drain(fleet, result["rate"])
-        peer.keep("rate", **result)
+        return result
+
+
+def part_rate(peer):
+    peer.keep("rate", **bulk(peer, SECONDS))
 
 
 def part_snapshot(peer):

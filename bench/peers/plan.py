@@ -5,11 +5,12 @@ import functools
 import os
 import sys
 
+import headline
 import noop
 import workloads
 from peers import PEERS
 from process import COMMANDS, PEERS_DIR
-from titles import SUMMARY_QUEUES, SUMMARY_ROWS, WORKLOADS
+from titles import HEADLINES, WORKLOADS
 
 NOOP_PARTS = {
     "single": noop.part_single,
@@ -48,33 +49,45 @@ def part_steps(part, peers):
     if part in NOOP_PARTS:
         return [Step(part, part, NOOP_PARTS[part], peer) for peer in peers if part in peer.tests]
     return [
-        Step(part, f"{part} {name}", functools.partial(workloads.measure, part, name), peer)
+        Step(part, f"{part} {name}", functools.partial(workloads.part, part, name), peer)
         for name in chosen("WORKLOADS", WORKLOADS)
         for peer in peers
         if name in peer.tests
     ]
 
 
+def headline_runs(languages: list[str]) -> list[tuple[Step, int]]:
+    """Returns jobq's runs and its rival's, in pairs. They take turns to go first."""
+    runs = []
+    for run in range(1, headline.PAIRS + 1):
+        for test, (_, language, rival) in HEADLINES.items():
+            function = functools.partial(headline.part, test)
+            pair = [
+                (Step("headline", f"headline {test}", function, peer), run)
+                for peer in select(language)
+                if language in languages and peer.name in ("jobq", rival) and test in peer.tests
+            ]
+            runs += pair if run % 2 else reversed(pair)
+    return runs
+
+
 def is_repeated(step):
     """Returns true for the main measurements. The rest run once, to save time."""
-    if os.environ.get("REPEAT") == "all" or step.name == "local query":
-        return True
-    if step.peer.language == "asyncio":
-        return step.part == "local"
-    if step.peer.language != "node":
-        return False
-    if step.part == "local" or step.name in ("cloud progress", "cloud steps"):
-        return True
-    return step.peer.name in SUMMARY_QUEUES and any(step.name == row[1] for row in SUMMARY_ROWS)
+    main = step.part == "local" and step.peer.language in ("node", "asyncio", "django")
+    return main or os.environ.get("REPEAT") == "all"
 
 
 def steps():
     """Returns pairs of a step and a run number. Queues that are compared run back to back."""
+    languages = chosen("LANGUAGES", COMMANDS)
+    parts = chosen("PARTS", ["headline", *workloads.SLOTS, *NOOP_PARTS])
     once = [
         step
-        for language in chosen("LANGUAGES", COMMANDS)
-        for part in chosen("PARTS", [*workloads.SLOTS, *NOOP_PARTS])
+        for language in languages
+        for part in parts
+        if part != "headline"
         for step in part_steps(part, select(language))
     ]
     runs = range(1, int(os.environ["RUNS"]) + 1)
-    return [(step, run) for run in runs for step in once if run == 1 or is_repeated(step)]
+    rest = [(step, run) for run in runs for step in once if run == 1 or is_repeated(step)]
+    return headline_runs(languages) + rest if "headline" in parts else rest

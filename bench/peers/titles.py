@@ -1,4 +1,4 @@
-"""Display names for the comparison page, and the layout of its summary table."""
+"""Display names for the comparison, and the rows of its summary."""
 
 LANGUAGES = {
     "node": "Node.js",
@@ -26,18 +26,14 @@ WORKLOADS = {
 }
 BARE = "Bare SQL"
 
-SUMMARY_QUEUES = ["jobq", "Graphile Worker", "pg-boss", "BullMQ on Redis"]
-SUMMARY_ROWS = [
-    ("No-op jobs per second, enqueued by 32 concurrent requests", "requests", "rate", ""),
-    ("The same, with `Promise.all` over 1,000 enqueues", "burst", "rate", ""),
-    ("The same, enqueued one by one from 8 processes", "single", "rate", ""),
-    ("Latency from calling `enqueue` to job start, in an idle queue", "latency", "total", " ms"),
-    ("Server CPU time per job, at 400 no-op jobs per second", "steady", "server", " µs"),
-    ("No-op jobs per second, enqueued 1,000 at a time", "rate", "rate", ""),
-    ("The same, in 10,000 ordered groups", "groups", "rate", ""),
-    ("Jobs per second with three workflow steps", "local steps", "rate", ""),
-    ("Jobs per second with a 25 kB payload", "local payload", "rate", ""),
-]
+# Maps each test in the summary to its title, its language, and the fastest other queue in that test.
+HEADLINES = {
+    "requests": ("Node.js jobs/s, enqueued by 32 concurrent requests", "node", "BullMQ on Redis"),
+    "rate": ("Node.js jobs/s, enqueued 1,000 at a time", "node", "Graphile Worker"),
+    "web": ("Async Python enqueues/s, from 32 concurrent requests", "asyncio", "SAQ on Redis"),
+    "single": ("Node.js jobs/s, enqueued one by one by 8 processes", "node", "BullMQ on Redis"),
+    "steps": ("Node.js jobs/s, with three workflow steps each", "node", "BullMQ on Redis"),
+}
 
 
 def label(peer):

@@ -12,6 +12,7 @@ import signal
 import time
 
 import psycopg
+from peers import Peer
 from process import Failed, Fleet
 
 from servers import REDIS, addresses
@@ -95,7 +96,7 @@ def time_calls(fleet, jobs):
     return time.monotonic() - start
 
 
-def measure(setting, workload, peer):
+def measure(peer: Peer, setting: str, workload: str, duration: float) -> dict[str, float]:
     slots = IDLE_SLOTS if workload == "idle" else SLOTS[setting]
     environment = {"PEERS_WORKLOAD": workload, "PEERS_SLOTS": str(slots)}
     if workload == "payload":
@@ -114,7 +115,11 @@ def measure(setting, workload, peer):
 
         run(slots)  # opens the connections
         jobs = 2 * slots
-        target = SECONDS * LONGER.get(peer.queue, 1)
+        target = duration * LONGER.get(peer.queue, 1)
         while (seconds := run(jobs)) < 0.75 * target:
             jobs = round(jobs * min(MAX_GROWTH, 1.2 * target / seconds))
-    peer.keep(f"{setting} {workload}", rate=jobs / seconds, backlog=jobs)
+    return {"rate": jobs / seconds, "backlog": jobs}
+
+
+def part(setting: str, workload: str, peer: Peer) -> None:
+    peer.keep(f"{setting} {workload}", **measure(peer, setting, workload, SECONDS))

@@ -171,6 +171,8 @@ check 'Python (ruff)' "$venv/bin/ruff" check --output-format=concise "${python_f
 check 'Python types in scripts (mypy)' "$venv/bin/mypy" --strict --cache-dir=/dev/null scripts/*.py
 check 'Python types in the async comparison (mypy)' "$venv/bin/mypy" --strict --cache-dir=/dev/null \
 	--ignore-missing-imports --allow-subclassing-any bench/peers/asyncio_queues/*.py
+check "Python types in the comparison's summary (mypy)" "$venv/bin/mypy" --strict --cache-dir=/dev/null \
+	--ignore-missing-imports --follow-imports=silent --allow-untyped-calls bench/peers/{headline,summaries}.py
 check 'JavaScript, TypeScript and CSS format (Prettier)' js_format --check
 check 'JavaScript and TypeScript (ESLint)' lint_js
 check 'JSDoc types in the dashboard (tsc)' check_page_types

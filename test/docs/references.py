@@ -55,8 +55,7 @@ def exists(path, anchor):
 def check_links(texts):
     """Checks Markdown links, and the pages that comments, messages and scripts mention."""
     for path, text in texts.items():
-        # The links in a template are relative to the page that is generated from it.
-        if path.suffix == ".md" and path != Path("bench/peers/page.md"):
+        if path.suffix == ".md":
             for link in re.findall(r"\]\((?!https?:)([^)]+)\)", re.sub("`[^`]*`", "", prose(text))):
                 target, _, anchor = link.partition("#")
                 ok = exists(path.parent / (target or path.name), anchor)
