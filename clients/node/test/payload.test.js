@@ -4,7 +4,7 @@
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const { setImmediate: nextTurn } = require('timers/promises');
-const { isDeepStrictEqual } = require('util');
+const { inspect, isDeepStrictEqual } = require('util');
 const jobq = require('..');
 const { url, sql, queue, verify, quiet } = require('./support');
 
@@ -95,6 +95,7 @@ test('enqueue middleware can change some payloads and ignore others', async (t) 
 		delete jobs[2].payload;
 		jobs[2].payload = 'redefined';
 		assert.deepEqual({ ...jobs[3] }.payload, { n: 3 });
+		assert.match(inspect(jobs[3]), /payload: { n: 3 }/);
 		return next();
 	};
 	const job = jobq.defineJob('any', { queue: await queue(t), aroundEnqueue: [change] });

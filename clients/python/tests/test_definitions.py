@@ -190,13 +190,16 @@ def test_enqueue_middleware_can_change_some_payloads_and_ignore_others(db, queue
     def change(jobs):
         jobs[0].payload["n"] += 10
         jobs[1].payload = "sealed"
-        assert jobs[2] == jobq.NewJob(send.name, queue, {"n": 2}, {})
+        assert vars(jobs[2])["payload"] == {"n": 2}
+        jobs[4].payload["n"] = True
         yield
 
     send = jobq.job(queue=queue, around_enqueue=[change])(lambda payload: None)
-    payloads = [{"n": n} for n in range(4)]
+    payloads = [{"n": n} for n in (0, 1, 2, 3, 1)]
     send.enqueue_many(db, payloads)
-    assert jobq.testing.enqueued(db, send) == [{"n": 10}, "sealed", {"n": 2}, {"n": 3}]
+    *stored, last = jobq.testing.enqueued(db, send)
+    assert stored == [{"n": 10}, "sealed", {"n": 2}, {"n": 3}]
+    assert last["n"] is True
     assert payloads[0] == {"n": 0}
 
 

@@ -37,13 +37,7 @@ from .._job.enqueue_options import (
     ScheduleOptions,
 )
 from .._job.job import Job
-from .._job.middleware import (
-    EnqueueMiddleware,
-    JobMiddleware,
-    NewJob,
-    defer_payload,
-    serialize_payload,
-)
+from .._job.middleware import EnqueueMiddleware, JobMiddleware, NewJob, fingerprint
 from .._job.payload import PayloadCodec
 from .._job.result_codec import RETURN_NOTHING, ResultCodec, codec_for
 from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
@@ -265,15 +259,20 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
             return send_jobs(function, queue, self.queue_options, texts, headers, merged, read)
         scheduled = function == "schedule"
         jobs = [
-            defer_payload(NewJob(self.name, queue, None, dict(job_headers or {}), scheduled), text)
+            NewJob(self.name, queue, json.loads(text), dict(job_headers or {}), scheduled)
             for text, job_headers in zip(texts, headers, strict=True)
         ]
+        originals = [fingerprint(job.payload) for job in jobs]
+
+        def final_text(n: int, payload: Any) -> str:
+            is_unchanged = originals[n] is not None and fingerprint(payload) == originals[n]
+            return texts[n] if is_unchanged else to_jsonb(payload, path.format(n))
 
         def in_middleware() -> QueryPlan[T]:
             with middleware.run_enqueue_middleware(self.around_enqueue, jobs):
-                texts = [serialize_payload(job, path.format(n)) for n, job in enumerate(jobs)]
+                final = [final_text(n, job.payload) for n, job in enumerate(jobs)]
                 headers = [job.headers for job in jobs]
-                plan = send_jobs(function, queue, self.queue_options, texts, headers, merged, read)
+                plan = send_jobs(function, queue, self.queue_options, final, headers, merged, read)
                 return (yield from plan)
 
         return in_middleware()

@@ -7,19 +7,16 @@ manager. Both forms work with sync and async code. The first in a list is the ou
 import contextlib
 import dataclasses
 import inspect
-import json
+import marshal
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from .._db.value_check import to_jsonb
 from ..errors import raise_if_outcome
 from .job import Job
 from .run import JobRun
 
 AnyContextManager = contextlib.AbstractContextManager[Any]
 MiddlewareResult = Iterator[None] | AnyContextManager
-
-_DEFERRED = "_payload_text"  # the attribute that holds a NewJob's JSON until its payload is read
 
 
 @dataclasses.dataclass
@@ -40,28 +37,16 @@ class NewJob:
     If so, all of its future jobs get this payload and these headers.
     """
 
-    if not TYPE_CHECKING:  # type checkers should still flag misspelled names
 
-        def __getattr__(self, name: str) -> Any:
-            if name != "payload" or _DEFERRED not in vars(self):
-                raise AttributeError(f"'NewJob' object has no attribute {name!r}")
-            self.payload = json.loads(vars(self).pop(_DEFERRED))
-            return self.payload
+def fingerprint(payload: object) -> bytes | None:
+    """Returns bytes that change whenever a payload does, or None if it has a custom type.
 
-
-def defer_payload(job: NewJob, text: str) -> NewJob:
-    """Gives the job a payload that is parsed on first use, since most middleware never reads it."""
-    attributes = vars(job)
-    attributes[_DEFERRED] = text
-    del attributes["payload"]
-    return job
-
-
-def serialize_payload(job: NewJob, path: str) -> str:
-    """Returns the payload as JSON. It is checked again if middleware has read or replaced it."""
-    attributes = vars(job)
-    text: str | None = None if "payload" in attributes else attributes.get(_DEFERRED)
-    return text or to_jsonb(job.payload, path)
+    This is much faster than serializing it again. Unlike ==, it tells 1 from 1.0 and True.
+    """
+    try:
+        return marshal.dumps(payload, 2)  # later versions also depend on reference counts
+    except ValueError:
+        return None
 
 
 JobMiddleware = Callable[[Job], MiddlewareResult]
