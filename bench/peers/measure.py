@@ -45,6 +45,19 @@ def attempt(step, run):
         signal.alarm(0)
 
 
+def forget_broken_pairs(steps: list[tuple[plan.Step, int]]) -> None:
+    """Makes both halves of an incomplete headline pair run again, so that they are back to back."""
+    halves = [
+        (f"{step.name}, run {run}", step.peer.results["outcomes"])
+        for step, run in steps
+        if step.part == "headline"
+    ]
+    broken = {name for name, outcomes in halves if outcomes.get(name) != "ok"}
+    for name, outcomes in halves:
+        if name in broken:
+            outcomes.pop(name, None)
+
+
 def load(path):
     """Returns the saved results, or empty results for a new comparison."""
     options = {name: float(os.environ[name]) for name in ("SECS", "HEADLINE_SECS", "SNAPSHOT_SECS")}
@@ -87,11 +100,12 @@ def main():
     if any(step.part in plan.CLOUD_PARTS for step, _ in steps):
         servers.add_network_delay()
         results["round_trips"] = servers.round_trips()
+    forget_broken_pairs(steps)
     start = time.monotonic()
     for finished, (step, run) in enumerate(steps):
         minutes = (time.monotonic() - start) / 60
         note(f"{finished} of {len(steps)} measurements done in {minutes:.2f} minutes")
-        if run > 1 and minutes > float(os.environ["MINUTES"]):
+        if run > 1 and step.part != "headline" and minutes > float(os.environ["MINUTES"]):
             note("reached the time limit; use --resume to run the remaining measurements")
             break
         attempt(step, run)
