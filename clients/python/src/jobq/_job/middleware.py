@@ -38,7 +38,7 @@ class NewJob:
     """
 
 
-def fingerprint(payload: object) -> bytes | None:
+def fingerprint(payload: Any) -> bytes | None:
     """Returns bytes that change whenever a payload does, or None if it has a custom type.
 
     This is much faster than serializing it again. Unlike ==, it tells 1 from 1.0 and True.
