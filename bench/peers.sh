@@ -23,7 +23,7 @@
 #	RUNS=3       runs of the main measurements; the others run once
 #	REPEAT=all   repeat every measurement, not only the main ones
 #	SECS=2       base duration of a measurement; some parts use a multiple
-#	SNAPSHOT_SECS=300  duration of the long transaction
+#	SNAPSHOT_SECS=120  duration of the long transaction
 #	MINUTES=75   stop repeating measurements after this long; raise it along with RUNS or SECS
 #	PEERS_DIR    where the peers are installed (default: ~/.cache/jobq-peers)
 #	RESULTS      where results are saved after each measurement (default: $PEERS_DIR/results.json);
@@ -37,7 +37,7 @@ case ${1:-} in
 	-*) echo 'usage: peers.sh [--resume | --report] [PEER...]' >&2; exit 2 ;;
 esac
 export SECS=${SECS:-2} RUNS=${RUNS:-3} MINUTES=${MINUTES:-75} PEERS=$*
-export PAIRS=${PAIRS:-5} HEADLINE_SECS=${HEADLINE_SECS:-10} SNAPSHOT_SECS=${SNAPSHOT_SECS:-300}
+export PAIRS=${PAIRS:-5} HEADLINE_SECS=${HEADLINE_SECS:-10} SNAPSHOT_SECS=${SNAPSHOT_SECS:-120}
 export PYTHONDONTWRITEBYTECODE=1
 
 CDPATH='' cd "$(dirname "$0")/.."
