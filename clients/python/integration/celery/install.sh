@@ -7,6 +7,9 @@ install_venv "$CLIENTS_DIR/celery" "$JOBQ_SRC/clients/python/integration/celery/
 	exit 1
 # shellcheck disable=SC2034 # for the caller
 celery_python=$CLIENTS_DIR/celery/bin/python
-export PYTHONPATH=$JOBQ_SRC/clients/python/src PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH=$JOBQ_SRC/clients/python/src
+# Cache bytecode outside the checkout, or each worker would compile the library again.
+export PYTHONPYCACHEPREFIX=$CLIENTS_DIR/celery/compiled
+unset PYTHONDONTWRITEBYTECODE
 # Prevent Python from importing the extension's jobq.so from the working directory.
 export PYTHONSAFEPATH=1
