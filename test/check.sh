@@ -3,7 +3,7 @@
 # missing packages. The last line of output is "N passed, N failed".
 #
 #	bash test/check.sh                       the extension's tests ("quick" in test/suites.txt)
-#	bash test/check.sh more                  the "more" set
+#	bash test/check.sh more long             the other sets
 #	bash test/check.sh regress docs          the named suites
 #	bash test/check.sh faults --seconds 60   pass extra arguments to the preceding suite
 #	bash test/check.sh stress --soak         a long run of a randomized or model-checking suite
@@ -127,7 +127,7 @@ run_all()
 	for name in "${chosen[@]}"; do
 		slots=${JOBQ_JOBS:-$(($(nproc) + 1))}
 		# Run the library suites alone. They saturate the CPU, and extra load makes leases expire.
-		[[ $name != @(libraries|sweep|chaos)* ]] || slots=1
+		[[ $name != @(libraries|scenarios|sweep|chaos)* ]] || slots=1
 		while [ "$(jobs -rp | wc -l)" -ge "$slots" ]; do
 			wait -n
 		done

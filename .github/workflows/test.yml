@@ -74,7 +74,7 @@ jobs:
           distribution: temurin
           java-version: '25'
       - run: git config --global --add safe.directory "$PWD"
-      - run: bash test/check.sh more spin
+      - run: bash test/check.sh more long spin
 
   cassert:
     name: PostgreSQL with --enable-cassert

@@ -2,12 +2,13 @@
 # Runs each worker library's linters and test suite against a temporary server, along with the
 # conformance scenarios. The last line of output is `N passed, N failed`.
 #
-#	libraries.sh                  everything
+#	libraries.sh                  everything, with each scenario once per language
 #	libraries.sh go scenarios     selected parts: node, python, go, scenarios, values
 #	libraries.sh --chaos          only the scenarios, including slow and mixed-language runs,
 #	                              followed by repeats.py; --chaos-sample runs one fault per library
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
-#	libraries.sh --programs       only programs.py and rounds.py; --soak runs far more programs
+#	libraries.sh --programs       only programs.py and rounds.py; --soak runs far more programs,
+#	                              and --programs-sample a fifth of them
 #	libraries.sh --stalls         only the checks for stalls; --stalls-sample runs a few of them
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -87,6 +88,11 @@ part_scenarios()
 	runner run.py node python go threads
 }
 
+part_scenarios-sample()
+{
+	runner run.py --sample node python go threads
+}
+
 part_values()
 {
 	runner values.py node python go
@@ -134,6 +140,11 @@ part_programs()
 	runner rounds.py node python threads go && return $status
 }
 
+part_programs-sample()
+{
+	runner programs.py --count 20 node python threads go
+}
+
 part_soak()
 {
 	runner programs.py --soak node python threads go
@@ -141,7 +152,7 @@ part_soak()
 
 parts=("${@#--}")
 [ "$*" != '--programs --soak' ] || parts=(soak)
-[ $# -gt 0 ] || parts=(scenarios values node python go)
+[ $# -gt 0 ] || parts=(scenarios-sample values node python go)
 start_server
 export JOBQ_BUILT # let the scenarios' servers reuse this build
 for part in "${parts[@]}"; do

@@ -7,6 +7,7 @@
     run.py node+python          two-process scenarios, with A in Node.js and B in Python
     run.py node 'a lost*'       only the scenarios whose names match one of the patterns
     run.py --chaos node         include the slow scenarios, and use both connection modes
+    run.py --sample python threads    each scenario only once per language
 
 Scenarios run through PgBouncer, and those that inject a fault also run on a direct connection. Use
 --direct, --pooled or both to choose the modes. --list prints the scenario names, and --jobs N sets
@@ -25,6 +26,7 @@ import sys
 import tempfile
 import threading
 import time
+import zlib
 
 import scenarios
 from play import Play
@@ -147,6 +149,17 @@ def plan(chosen, played, requested):
                     yield "%s, %s" % (title, mode), scenario, program, mode
 
 
+def sample(runs: list[tuple]) -> list[tuple]:
+    """Keeps one run of each scenario per language. Its name decides which, so CI is repeatable."""
+    choices: dict[tuple[str, str], list[tuple]] = {}
+    for run in runs:
+        library, scenario = run[0].partition(",")[0], run[1]
+        if library not in scenario.exempt:
+            language = "python" if library == "threads" else library
+            choices.setdefault((language, scenario.name), []).append(run)
+    return [same[zlib.crc32(name.encode()) % len(same)] for (_, name), same in choices.items()]
+
+
 def main(directory):
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -155,6 +168,7 @@ def main(directory):
     parser.add_argument("--direct", action="store_true")
     parser.add_argument("--pooled", action="store_true")
     parser.add_argument("--chaos", action="store_true")
+    parser.add_argument("--sample", action="store_true")
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--jobs", type=int, default=8)
     options = parser.parse_intermixed_args()
@@ -192,6 +206,8 @@ def main(directory):
     runner = Runner(private=2)
     try:
         runs = list(plan(chosen, played, modes))
+        if options.sample:
+            runs = sample(runs)
         with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
             for done in [pool.submit(runner.run, *run) for run in runs]:
                 done.result()

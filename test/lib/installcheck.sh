@@ -5,7 +5,6 @@
 #	installcheck.sh regress|isolation|sql-long|pgtap|tap|tap-long [FILE...]
 #	installcheck.sh packager [MAKE ARGUMENT...]    test a build without debug points, on a server
 #	                                               with default settings
-#	installcheck.sh packager --short               only the regression tests of the quick set
 set -u
 CDPATH='' cd "$(dirname "$0")/../.." || exit 1
 . scripts/lib/server.sh
@@ -91,10 +90,6 @@ case $suite in
 		run=(installcheck DEBUG=1 TAP_TESTS= "REGRESS=$(names sql)" "ISOLATION=$(names spec)")
 		;;
 	packager)
-		if [ "${1:-}" = --short ]; then
-			mapfile -t files < <(quick sql/*.sql)
-			set -- "REGRESS=$(names sql)" ISOLATION=
-		fi
 		run=(installcheck PROVE_TESTS=test/t/000_smoke.pl "$@")
 		;;
 	pgtap)
