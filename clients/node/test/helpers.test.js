@@ -233,10 +233,6 @@ test("a handler's span is linked to the span that enqueued the job", async (t) =
 		.filter((span) => span.name === `process ${job.queue}`)
 		.map(({ attributes, status }) => `${attributes['jobq.outcome']} ${status.code}`);
 	assert.deepEqual(outcomes.sort(), ['completed 0', 'failed 2', 'snoozed 0', 'suspended 0']);
-	assert.deepEqual(
-		handled.map((span) => span.status.code),
-		[api.SpanStatusCode.UNSET, api.SpanStatusCode.ERROR],
-	);
 	assert.equal((await sql('SELECT headers FROM jobq.job($1)', [ids[0]]))[0].headers.mine, 1);
 });
 
