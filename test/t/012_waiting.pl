@@ -457,7 +457,7 @@ subtest 'a wait can be cancelled promptly' => sub {
 # The commit that wakes a session may also have paused the queue. The session must see the pause
 # before it tries to claim a job.
 subtest 'one transaction pauses a queue and enqueues a job' => sub {
-	sql(q{SELECT jobq.create_queue('paused')});
+	sql(q{SELECT jobq.create_queue('paused', lease => '1 hour')});
 	my @waiters = map { JobqSession->new($node) } 1 .. 3;
 	my $pids = join ', ', map { $_->pid } @waiters;
 	my ($taken, $woken) = (0, 0);

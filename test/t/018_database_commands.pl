@@ -14,6 +14,8 @@ jobq.executor_idle_timeout = 1h
 jobq.stop_timeout = 100ms
 jobq.max_databases = 3
 allow_in_place_tablespaces = on
+# An autovacuum worker logs the same error as ours would if its database has been dropped.
+autovacuum = off
 CONF
 sql(q{CREATE ROLE dev LOGIN CREATEDB; CREATE ROLE stranger LOGIN CREATEDB;
 	CREATE TABLESPACE other OWNER dev LOCATION ''; CREATE DATABASE app OWNER dev});

@@ -213,20 +213,21 @@ sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP
 	END$$}
 );
 close_sessions();    # flush the session's buffer statistics now
+# Only 100 runs are kept, and a slow machine may have missed that many by now.
+my $since = sql('SELECT now()');
+my $count_runs = "SELECT count(*) FROM jobq_internal.schedule_run WHERE instant > '$since'";
 # Waits for $runs runs. Returns the run count and the buffer accesses to the schedule table and its
 # indexes.
 sub runs_and_buffers
 {
 	my ($runs) = @_;
-	poll_until("the schedule fires $runs times",
-		"SELECT count(*) >= $runs FROM jobq_internal.schedule_run");
+	poll_until("the schedule fires $runs times", "SELECT ($count_runs) >= $runs");
 	return split /\|/, sql(
-		q{SELECT (SELECT count(*) FROM jobq_internal.schedule_run),
-				heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
+		qq{SELECT ($count_runs), heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
 			FROM pg_statio_user_tables
 			WHERE schemaname = 'jobq_internal' AND relname = 'schedule'});
 }
-my ($runs, $before) = runs_and_buffers(sql('SELECT count(*) + 3 FROM jobq_internal.schedule_run'));
+my ($runs, $before) = runs_and_buffers(3);
 my ($all_runs, $after) = runs_and_buffers($runs + 5);
 cmp_ok(($after - $before) / ($all_runs - $runs),
 	'<=', 150, 'firing a schedule does not scan dead tuples');
