@@ -346,7 +346,8 @@ def run_action(web, page, action, queue, change):
 
     for name, text in action.fields.items() if refused else ():
         assert page.get("textbox", name).get_attribute("value") == text
-    script("clickTimers.forEach((f) => f()); window.clickTimers = null; location.hash = 'events'")
+    script("clickTimers.forEach((f) => f()); window.clickTimers = null")
+    page.show(web.url, "events")  # the next action may use the same screen, so leave it first
     web.sql("SELECT jobq.drop_queue(queue, true) FROM jobq.queues")
 
 
