@@ -2156,11 +2156,11 @@ WHERE ctid = ANY (ARRAY(
 	FROM (
 		SELECT d.ctid, row_number() OVER (
 			PARTITION BY d.classid, d.objid, d.refobjid ORDER BY d.refobjsubid) AS n
-		FROM pg_depend d
-			LEFT JOIN pg_rewrite r ON (r.tableoid, r.oid) = (d.classid, d.objid)
-			JOIN pg_depend member ON member.deptype = 'e' AND (member.classid, member.objid) IN (
-				('pg_class'::regclass, r.ev_class), (d.classid, d.objid))
-			JOIN pg_extension e ON (e.tableoid, e.oid) = (member.refclassid, member.refobjid)
+		FROM pg_extension e
+			JOIN pg_depend m ON (m.refclassid, m.refobjid, m.deptype) = (e.tableoid, e.oid, 'e')
+			LEFT JOIN pg_rewrite r ON (m.classid, m.objid) = ('pg_class'::regclass, r.ev_class)
+			JOIN pg_depend d ON (d.classid, d.objid)
+				= (coalesce(r.tableoid, m.classid), coalesce(r.oid, m.objid))
 		WHERE e.extname = 'jobq' AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'n') d
 	WHERE n > 1))
 $$;
