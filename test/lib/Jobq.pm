@@ -83,6 +83,8 @@ shared_preload_libraries = '$preload'
 max_prepared_transactions = 10
 shared_buffers = 64MB
 max_connections = 100
+# Before the tables are analyzed, JIT can take many seconds to compile a query on the views.
+jit = off
 CONF
 	return $server unless $opt{start} // 1;
 	$server->start;
