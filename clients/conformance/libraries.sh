@@ -22,8 +22,8 @@ bash scripts/install-deps.sh libraries || exit 1
 # tests PASSED COMMAND...: runs a test command. PASSED is a regex for a passing test's output line.
 tests()
 {
-	local output
-	if output=$(timeout --kill-after=5 30m "${@:2}" 2>&1) && grep -qE "$1" <<<"$output"; then
+	local output limit=$((30 * ${JOBQ_TIMEOUT_SCALE:-1}))m
+	if output=$(timeout --kill-after=5 "$limit" "${@:2}" 2>&1) && grep -qE "$1" <<<"$output"; then
 		grep -E "$1" <<<"$output" | sed -E "s/$1/ok - /"
 	else
 		echo "not ok - ${*:2}"
