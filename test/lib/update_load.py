@@ -23,6 +23,8 @@ import reconnecting
 PRODUCERS, WORKERS, BATCH = 4, 4, 10
 FORK = multiprocessing.get_context("fork")
 UNFINISHED = "SELECT sum(ready + delayed + active + suspended) FROM jobq.queues"
+# Each batch has one workflow, the slowest kind of job. Limit their backlog on a slow machine.
+WORKFLOW_SLOTS = FORK.Semaphore(200)
 
 
 class Client(reconnecting.Client):
@@ -52,6 +54,8 @@ class Client(reconnecting.Client):
 def producer(counts, stop, pause):
     client = Client(counts)
     while not stop.is_set():
+        if not WORKFLOW_SLOTS.acquire(timeout=0.1):
+            continue
         began = time.monotonic()
         rows = client.execute(
             "SELECT jobq.enqueue(queue, to_jsonb(n), queue) FROM generate_series(1, %s) n,"
@@ -82,6 +86,7 @@ def handled(n): ...
 @jobq.job(queue="library", name="library")
 def workflow(n, job):
     assert job.run("child", handled, job.step("double", lambda: 2 * n))["payload"] == 2 * n
+    WORKFLOW_SLOTS.release()
 
 
 def library_worker(stop):
