@@ -185,12 +185,9 @@ explain_limits(ReasonList *list, QueueInfo *queue, int64 grace_usecs)
 		next_start = DT_NOBEGIN;
 		was_throttled = false;
 	}
-	if (has_capacity && !was_throttled && next_start <= now)
-	{
-		if (grace_usecs == 0 || !limit_was_full_since(queue, now - grace_usecs))
-			return;
-		has_capacity = false;
-	}
+	if (has_capacity && !was_throttled && next_start <= now &&
+		(grace_usecs == 0 || !limit_was_full_since(queue, now - grace_usecs)))
+		return;
 	if (limit_in_cool_down(queue))
 	{
 		reason_add(list, "cool_down", "Queue \"%s\" is cooling down until %s.", queue->name,
