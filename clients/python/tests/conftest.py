@@ -106,10 +106,12 @@ class Jobs:
         return [row[0] for row in self.db.execute(sql, (self.queue,))]
 
     def ended(self) -> bool:
-        return not self.column("job_id", "state IN ('ready', 'active', 'delayed', 'pending')")
+        unfinished = "state IN ('ready', 'active', 'delayed', 'pending')"
+        about_to_wake = "state = 'suspended' AND run_at < now() + '1 s'"
+        return not self.column("job_id", f"({unfinished} OR {about_to_wake})")
 
     def states(self) -> list[str]:
-        """Waits for all jobs to finish or suspend, and returns their states."""
+        """Waits for all jobs to finish or begin a long wait, and returns their states."""
         until(self.ended)
         return self.column("state")
 

@@ -29,7 +29,7 @@ def test_first_run_sees_the_same_values_as_a_replay(db, queue, jobs):
     replayed.perform(None)
     replayed.enqueue(db, None)
     with working(replayed):
-        until(lambda: jobs.states() == ["completed"])
+        assert jobs.states() == ["completed"]
     assert len(seen) >= 4
     assert len(set(seen)) == 1
 
