@@ -86,10 +86,11 @@ progress()
 # Run a suite in our copy of the checkout, print its result, and record its totals.
 run()
 {
-	local name=$1 log=$JOBQ_TMP/$1.log start=$SECONDS status passed failed verdict=ok
+	local name=$1 log=$JOBQ_TMP/$1.log start=$SECONDS status passed failed cpu verdict=ok
 	touch "$log"
 	# shellcheck disable=SC2086 # the script and its arguments are several words
 	timeout --kill-after=30 "${limits[$name]}m" env -C "$JOBQ_TMP/tree" \
+		"$PYTHON" test/lib/cpu_time.py "$log.cpu" \
 		bash ${scripts[$name]} ${arguments[$name]:-} >"$log" 2>&1 &
 	local pid=$!
 	trap 'kill $pid; wait; exit 1' INT TERM HUP
@@ -107,9 +108,11 @@ run()
 	esac
 	((passed)) || verdict=skip
 	((failed == 0)) || verdict=FAIL
-	echo "$name $passed $failed" >>"$JOBQ_TMP/counts"
+	cpu=$(cat "$log.cpu" 2>/dev/null)
+	echo "$name $passed $failed $((cpu))" >>"$JOBQ_TMP/counts"
 	{
-		printf '%-4s  %-15s %5d passed, %d failed  %4d s\n' $verdict "$name" "$passed" "$failed" $((SECONDS - start))
+		printf '%-4s  %-15s %5d passed, %d failed  %4d s  %4d s CPU\n' \
+			$verdict "$name" "$passed" "$failed" $((SECONDS - start)) $((cpu))
 		if [ ${#chosen[@]} -gt 1 ] && [ $verdict = FAIL ]; then
 			grep -avE "$PASSED_TEST" "$log" | awk 'NR <= 250 { print; next } { rest[NR] = $0 }
 				END { for (n = 251; n <= NR; n++) if (n > NR - 50 || rest[n] ~ /^ *not ok /) print rest[n] }'
@@ -167,11 +170,11 @@ finish()
 	! grep -qs '^kept: ' "$JOBQ_TMP"/*.log || JOBQ_KEEP=1
 	jobq_cleanup
 	awk -v status=$status -v seconds=$SECONDS -v suites=${#chosen[@]} '
-		NF { ended++; passed += $2; failed += $3 }
+		NF { ended++; passed += $2; failed += $3; cpu += $4 }
 		NF && ($3 || !$2) { notes = notes "; " $1 ($3 ? " failed" : " was skipped") }
 		END {
 			if (!failed && (status || ended < suites)) failed = 1
-			printf "\n%d s total, %d of %d suites finished%s\n", seconds, ended, suites, notes
+			printf "\n%d s total, %d s CPU in suites, %d of %d suites finished%s\n", seconds, cpu, ended, suites, notes
 			printf "%d passed, %d failed\n", passed, failed
 			exit failed || !passed
 		}' <<<"$counts"
