@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	libraryVersion = "1.0.0-rc3"
+	libraryVersion = "1.0.0-rc4"
 	reportInterval = 10 * time.Second
 
 	reportWorkerSQL = "SELECT FROM jobq.report_worker($1, $2, $3, $4, $5, $6, $7)"

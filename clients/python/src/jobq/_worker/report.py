@@ -9,7 +9,7 @@ from .. import _text
 from .._db.connection import Connection, ConnectionLost
 from ..errors import ServerError
 
-LIBRARY_VERSION = "1.0.0-rc3"
+LIBRARY_VERSION = "1.0.0-rc4"
 REPORT_INTERVAL = 10.0  # seconds
 FINAL_REPORT_TIMEOUT = 1.0  # seconds to wait for the final report during shutdown
 
