@@ -22,6 +22,7 @@
 #include "libpq/libpq.h"
 #include "libpq/pqcomm.h"
 #include "mb/pg_wchar.h"
+#include "miscadmin.h"
 #include "tcop/tcopprot.h"
 #include "utils/memutils.h"
 
@@ -53,16 +54,21 @@ static uint64 nentries = 0;
 static int32 nwarnings = 0;
 static char *first_warning = NULL;
 
-/* Return a JSON array with one string, or if is_scalar is true, just the string. */
+/*
+ * Return a JSON array with one string, or if is_scalar is true, just the string. We can't use
+ * JsonbValueToJsonb(), whose stack depth check could raise an error in receive_message().
+ */
 static Jsonb *
 string_to_jsonb(const char *string, int length, bool is_scalar)
 {
-	JsonbValue element = {.type = jbvString,
-						  .val.string = {.val = unconstify(char *, string), .len = length}};
-	JsonbValue array = {.type = jbvArray,
-						.val.array = {.nElems = 1, .elems = &element, .rawScalar = is_scalar}};
+	Size size = offsetof(Jsonb, root.children) + sizeof(JEntry) + length;
+	Jsonb *result = palloc(size);
 
-	return JsonbValueToJsonb(&array);
+	SET_VARSIZE(result, size);
+	result->root.header = 1 | JB_FARRAY | (is_scalar ? JB_FSCALAR : 0);
+	result->root.children[0] = JENTRY_ISSTRING | JENTRY_HAS_OFF | length;
+	memcpy(&result->root.children[1], string, length);
+	return result;
 }
 
 /* Remember the lines of a log() call, if they belong to the job that this process is running. */
@@ -110,7 +116,13 @@ is_skipped_catalog(const char *function, const char *message)
 	return strncmp(function, "vacuum_is_", strlen("vacuum_is_")) == 0 && strstr(message, "\"pg_");
 }
 
-/* Receive a protocol message. We keep each NoticeResponse, and ignore the rest. */
+/*
+ * Receive a protocol message. We keep each NoticeResponse, and ignore the rest.
+ *
+ * This must not raise an error that a role could provoke. PostgreSQL also emits messages in critical
+ * sections and just after a commit, where any error is a PANIC. A critical section may not even
+ * allocate memory, so its messages only reach the server log.
+ */
 static int
 receive_message(char type, const char *fields, size_t length)
 {
@@ -118,7 +130,7 @@ receive_message(char type, const char *fields, size_t length)
 	StringInfoData line;
 	bool is_warning = false;
 
-	if (type != 'N')
+	if (type != 'N' || CritSectionCount > 0)
 		return 0;
 	old = MemoryContextSwitchTo(notice_context);
 	initStringInfo(&line);
@@ -191,9 +203,6 @@ run_log_begin(int64 job_id, int64 token, bool show_as_progress)
 		log_context = AllocSetContextCreate(TopMemoryContext, "jobq run log", ALLOCSET_SMALL_SIZES);
 		notice_context =
 			AllocSetContextCreate(TopMemoryContext, "jobq notice", ALLOCSET_DEFAULT_SIZES);
-		/* PostgreSQL can raise a WARNING in a critical section. */
-		MemoryContextAllowInCriticalSection(log_context, true);
-		MemoryContextAllowInCriticalSection(notice_context, true);
 		PqCommMethods = &receiver;
 		FrontendProtocol = PG_PROTOCOL_LATEST;
 	}
