@@ -96,13 +96,20 @@ def test_cleanup_follows_the_running_jobs_even_if_the_worker_is_cancelled(db, qu
 
 
 def test_stop_cancels_a_startup_that_hangs():
+    errors = []
+
     async def lifespan():
         worker.stop()
-        await asyncio.Event().wait()
+        try:
+            await asyncio.wait_for(asyncio.Event().wait(), 60)
+        except BaseException as error:
+            errors.append(type(error))
+            raise
         yield
 
     worker = jobq.Worker(jobs=[idle], lifespan=lifespan)
-    worker.run()
+    asyncio.run(asyncio.wait_for(worker.serve(), 90))
+    assert errors == [asyncio.CancelledError]
 
 
 def test_a_cleanup_that_hangs_is_an_error(queue, monkeypatch):
