@@ -83,14 +83,27 @@ progress()
 	echo "$((sum / ${#chosen[@]})) ${running#, }"
 }
 
+# unread_blocks SUITE: print a failure for each of the manual's code blocks that is marked with the
+# suite's name, and that it has not asked blocks.sh for.
+unread_blocks()
+{
+	local page line
+	env -C "$JOBQ_TMP/tree" grep -rnE --include='*.md' "^ *\`{3}.* suite=$1( |\$)" README.md doc clients |
+		while IFS=: read -r page line _; do
+			grep -qxF "${page##*/}:$line" "$JOBQ_TMP/$1.log.blocks" ||
+				echo "not ok - the code block at $page:$line is marked suite=$1, but did not run"
+		done
+}
+
 # Run a suite in our copy of the checkout, print its result, and record its totals.
 run()
 {
 	local name=$1 log=$JOBQ_TMP/$1.log start=$SECONDS status passed failed cpu verdict=ok
 	touch "$log"
+	install -m 666 /dev/null "$log.blocks" # some tests run as the server's OS user
 	# shellcheck disable=SC2086 # the script and its arguments are several words
 	timeout --kill-after=30 "${limits[$name]}m" env -C "$JOBQ_TMP/tree" \
-		"$PYTHON" test/lib/cpu_time.py "$log.cpu" \
+		JOBQ_BLOCKS_LOG="$log.blocks" "$PYTHON" test/lib/cpu_time.py "$log.cpu" \
 		bash ${scripts[$name]} ${arguments[$name]:-} >"$log" 2>&1 &
 	local pid=$!
 	trap 'kill $pid; wait; exit 1' INT TERM HUP
@@ -106,6 +119,10 @@ run()
 		124 | 137) echo "timed out after ${limits[$name]} minutes" >>"$log" ;&
 		*) failed=$((failed ? failed : 1)) ;;
 	esac
+	if ((passed && !failed)) && [ -z "${arguments[$name]:-}" ]; then
+		unread_blocks "$name" | tee -a "$log"
+		failed=$(unread_blocks "$name" | wc -l)
+	fi
 	((passed)) || verdict=skip
 	((failed == 0)) || verdict=FAIL
 	cpu=$(cat "$log.cpu" 2>/dev/null)

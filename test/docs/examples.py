@@ -56,7 +56,8 @@ def is_runnable(block):
         same = "\n".join(tidy(block.code)) in "\n".join(tidy(source))
         report(same, block, f"the block does not match {options['file']}")
     elif "suite" in options:
-        report(options["suite"] in SUITES, block, "the suite is not listed in test/suites.txt")
+        if options["suite"] not in SUITES:
+            report(False, block, "the suite is not listed in test/suites.txt")
     elif "untested" in options:
         pass
     elif block.page == Path("README.md") and block.language == "sh":

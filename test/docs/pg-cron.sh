@@ -5,7 +5,7 @@ set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
-. test/docs/recipes/block.sh
+. test/lib/blocks.sh
 
 if [ ! -e "$("$(jobq_pg_config)" --sharedir)/extension/pg_cron.control" ]; then
 	echo 'pg_cron is not installed'
@@ -19,7 +19,7 @@ ODD_DATABASE="it's a\\db"
 # page BLOCK: runs one of those blocks in psql.
 page()
 {
-	block doc/get-started/from-pg-cron.md "$1" | psql -Xq -v ON_ERROR_STOP=1
+	blocks doc/get-started/from-pg-cron.md number="$1" | psql -Xq -v ON_ERROR_STOP=1
 }
 
 # is DATABASE QUERY EXPECTED: compares the query's output with the expected text.

@@ -41,7 +41,7 @@ sample_application()
 {
 	export -f until_welcome becomes
 	export JOBQ_TMP
-	blocks doc/get-started/demos.md 'Run the sample application' shell | local_libraries |
+	blocks doc/get-started/demos.md heading='Run the sample application' language=shell | local_libraries |
 		sed -E "s#jobq-dev (env|stop)#& --dir $server#; s/^python -m jobq/until_welcome &/" >typed
 	bash -e typed </dev/null >output 2>&1 || { tail -n 40 output; return 1; }
 	diff <(grep -E 'igned up|^Welcome|^ send_welcome' output | tr -s ' ') - <<-'END'
@@ -56,7 +56,7 @@ sample_application()
 # program LANGUAGE INTERPRETER FILE: checks that the README's program adds a user and runs the job.
 program()
 {
-	blocks README.md jobq "$1" >"$3"
+	blocks README.md heading=jobq language="$1" >"$3"
 	psql -Xqc 'TRUNCATE users' && until_welcome "$2" "$3" &&
 		[ "$(psql -XAtc 'TABLE users')" = ada@example.org ]
 }
@@ -65,8 +65,7 @@ program()
 installs()
 {
 	{
-		# shellcheck disable=SC2016 # the backticks are Markdown
-		sed -n '/^```sh suite=readme$/,/^```$/{/^```/!p}' "$1" | sed "s#jobq-dev env#& --dir $server#"
+		blocks "$1" suite=readme | sed "s#jobq-dev env#& --dir $server#"
 		echo "node -e \"import('jobq-client')\" && python -c 'import jobq' && go list -deps $module"
 	} | local_libraries >typed
 	env -C .. bash -e jobq/typed </dev/null

@@ -244,6 +244,11 @@ ln -s /proc/self/fd/2 "$root/dev/stderr"
 mkdir "$root/dev/shm" "$root/dev/pts"
 mount -t tmpfs -o mode=1777 tmpfs "$root/dev/shm"
 mount -t devpts -o newinstance,ptmxmode=666 devpts "$root/dev/pts" && ln -s pts/ptmx "$root/dev/ptmx"
+# Let the commands record which of the manual's code blocks they run; see test/lib/blocks.sh.
+if [ -n "${JOBQ_BLOCKS_LOG:-}" ]; then
+	touch "$root/dev/blocks" && mount --bind "$JOBQ_BLOCKS_LOG" "$root/dev/blocks"
+	settings+=(JOBQ_BLOCKS_LOG=/dev/blocks)
+fi
 
 # Run a command inside the chroot, in its copy of the checkout.
 inside()

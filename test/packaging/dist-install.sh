@@ -21,9 +21,9 @@ printf '#!/bin/sh\n' | install /dev/stdin /usr/sbin/policy-rc.d
 quiet apt-get update
 quiet apt-get install -y ca-certificates curl libatomic1 sudo # Node.js needs libatomic
 {
-	blocks doc/operations/installation.md 'Download a release' shell |
+	blocks doc/operations/installation.md heading='Download a release' language=shell |
 		sed "s#^release=.*#release=file://$PWD/files#; s/amd64/$(dpkg --print-architecture)/; /^git clone/d"
-	blocks doc/operations/installation.md 'Load the extension' shell
+	blocks doc/operations/installation.md heading='Load the extension' language=shell
 } >typed
 quiet bash -e typed
 trap 'pg_ctlcluster 17 main stop' EXIT

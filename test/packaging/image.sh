@@ -101,7 +101,7 @@ fi
 # One image combines the manual's additions, so that they can be tested in a single container.
 buildah tag "localhost/owner/jobq:$version-pg$major" postgres-jobq
 mkdir "$store/extended"
-blocks doc/operations/docker.md 'Add pgvector or PostGIS' dockerfile >"$store/extended/Dockerfile"
+blocks doc/operations/docker.md heading='Add pgvector or PostGIS' language=dockerfile >"$store/extended/Dockerfile"
 {
 	buildah build --tag extended "$store/extended" &&
 		buildah build --tag jobq-web --target dashboard --build-arg BASE=extended "$store/jobq"

@@ -43,6 +43,7 @@ trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
 mkdir "$work/jobq"
 tar -c --exclude=./.git --exclude='*.o' --exclude='*.so' --exclude='*.bc' . | tar -x --no-same-owner -C "$work/jobq"
+guide=$PWD/doc/operations/installation.md
 cd "$work"
 quiet prepare_release jobq
 rm -rf jobq/.git
@@ -63,10 +64,10 @@ as_postgres()
 # Act as a new user: follow the installation guide, substituting this Debian release's PostgreSQL
 # version, then run the examples at the top of the README.
 for heading in 'Debian and Ubuntu' 'Load the extension'; do
-	blocks jobq/doc/operations/installation.md "$heading" shell
+	blocks "$guide" heading="$heading" language=shell
 done | sed "s/\b17\b/$version/g" >install.sh
-blocks jobq/README.md jobq sql >first_job.sql
-blocks jobq/README.md jobq python >first_job.py
+blocks jobq/README.md heading=jobq language=sql >first_job.sql
+blocks jobq/README.md heading=jobq language=python >first_job.py
 # Let the server start on installation, as it would on a user's machine.
 echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/90user
 if [ ! -d /run/systemd/system ]; then

@@ -7,6 +7,7 @@
 set -eu -o pipefail
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/server.sh
+. test/lib/blocks.sh
 
 if [ $# = 0 ]; then
 	command -v micromamba >/dev/null || { echo 'requires micromamba'; exit 77; }
@@ -34,7 +35,8 @@ jobq_tmp
 JOBQ_BIN=$2 # stops jobq_start from building jobq
 mkdir "$JOBQ_TMP/jobq"
 tar -xf "$1" -C "$JOBQ_TMP/jobq" --strip-components=1
-mapfile -t settings < <(sed -nE "s|^(\w+_path) = '(.*)/opt/jobq(.*)'$|\1=\2$JOBQ_TMP/jobq\3|p" doc/operations/installation.md)
+mapfile -t settings < <(blocks doc/operations/installation.md suite=portable |
+	sed -nE "s|^(\w+_path) = '(.*)/opt/jobq(.*)'$|\1=\2$JOBQ_TMP/jobq\3|p")
 jobq_start fsync=off "${settings[@]}"
 [ -z "$(find "$("$2/pg_config" --pkglibdir)" "$("$2/pg_config" --sharedir)" -name 'jobq*')" ] ||
 	jobq_die 'jobq is already installed in this server'

@@ -19,7 +19,6 @@ from concurrent.futures import Future
 from pathlib import Path
 
 import programs
-from pages import read_blocks
 
 from servers import TIMEOUT, start_process
 
@@ -32,21 +31,25 @@ COMMANDS = {
 }
 
 
-def page_code(language, *suites):
-    """Returns the page's code blocks in this language that are marked for these suites."""
-    blocks = read_blocks(PAGE)
-    return [b.code for b in blocks if b.language == language and b.options.get("suite") in suites]
+def page_code(*conditions):
+    """Returns the page's code blocks that meet the conditions, which are those of blocks.sh."""
+    command = ["bash", "test/lib/blocks.sh", PAGE, "after=\\n", *conditions]
+    return subprocess.check_output(command, text=True).removesuffix("\n")
 
 
 def build(*suites):
     """Writes the page's code beside the main programs, and compiles the Go program."""
-    js = "\n".join(page_code("js", *suites))
+
+    def code(language, suites):
+        return "\n".join(page_code(f"language={language}", f"suite={suite}") for suite in suites)
+
+    js = code("js", suites)
     exported = re.sub(r"^(?=const |function |async function )", "export ", js, flags=re.M)
     (DIRECTORY / "page.mjs").write_text(exported)
-    (DIRECTORY / "page.py").write_text("\n".join(page_code("python", *suites)))
+    (DIRECTORY / "page.py").write_text(code("python", suites))
 
     # main.go cannot compile without the Citus function, which has no effect until it is called.
-    go = "\n".join(page_code("go", "shards", "citus"))
+    go = code("go", ["shards", "citus"])
     imports = re.findall(r"^import .*\n", go, re.M)
     go = re.sub(r"^import .*\n", "", go, flags=re.M)
     imports += programs.missing_go_imports(go, imports)

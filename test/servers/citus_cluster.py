@@ -6,7 +6,7 @@ from app import page_code
 from load import DATABASES, QUEUE_SETTINGS, TABLES
 from servers import SOCKETS, PlainServer
 
-CREATE_EXTENSION, SETUP_2PC, FORCE_2PC, NODE_SETUP, PROBLEMS = page_code("sql", "citus")
+FORCE_2PC = page_code("text=DELETE FROM force_2pc")
 SETTINGS = {
     "shared_preload_libraries": "citus,jobq",
     "wal_level": "logical",  # for rebalancing
@@ -34,7 +34,7 @@ class Cluster:
         for _ in range(node_count):
             self.add_node()
         for database in DATABASES:
-            self.coordinator.sql(database, CREATE_EXTENSION)
+            self.coordinator.sql(database, page_code("suite=citus", "text=CREATE EXTENSION"))
             self.coordinator.sql(database, TABLES)
             for table in "payments", "ledger":
                 self.coordinator.sql(
@@ -60,7 +60,7 @@ class Cluster:
     def set_up_nodes(self):
         settings = f"SELECT * FROM run_command_on_workers($${QUEUE_SETTINGS}$$)"
         for database in DATABASES:
-            for statement in (NODE_SETUP + settings).split(";\n"):
+            for statement in (page_code("text=set_shard(groupid)") + settings).split(";\n"):
                 rows = self.coordinator.sql(database, statement)
                 if not all(success for _, _, success, _ in rows):
                     raise RuntimeError(f"{statement} failed: {rows}")

@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import app
-from citus_cluster import FORCE_2PC, SETUP_2PC, Cluster
+from citus_cluster import FORCE_2PC, Cluster
 from citus_crashes import check_crashes
 from load import (
     ACCOUNTS,
@@ -95,7 +95,7 @@ def test(load):
     coordinator = cluster.coordinator
     print("note:", coordinator.value(DATABASES[0], "SELECT citus_version()"))
     for database in DATABASES:
-        for statements in SETUP_2PC, QUEUES, QUEUE_SETTINGS:
+        for statements in app.page_code("text=CREATE TABLE force_2pc"), QUEUES, QUEUE_SETTINGS:
             coordinator.sql(database, statements)
     check_rebalance(cluster, load)
     check_crashes(cluster)

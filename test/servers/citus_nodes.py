@@ -5,7 +5,7 @@ import os
 import subprocess
 
 import app
-from citus_cluster import PROBLEMS, Cluster
+from citus_cluster import Cluster
 from load import (
     COMPLETED,
     DATABASES,
@@ -21,7 +21,8 @@ from servers import TMP
 def check_backup(cluster, group):
     """Dumps a node with the page's commands, and restores its jobs on an empty node."""
     database, node, empty = DATABASES[0], cluster.nodes[group], cluster.add_node()
-    for command, server in zip(app.page_code("sh", "citus"), [node, empty], strict=True):
+    for program, server in ("pg_dump", node), ("pg_restore", empty):
+        command = app.page_code(f"text={program}")
         env = dict(os.environ, NODE_URL=server.url(database, "postgres"))
         subprocess.run(command, shell=True, check=True, cwd=TMP, env=env)
     check(
@@ -41,7 +42,7 @@ def check_problems(cluster):
         server.sql(
             database, "SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('ledger')"
         )
-    rows = cluster.coordinator.sql(database, PROBLEMS)
+    rows = cluster.coordinator.sql(database, app.page_code("text=run_command_on_all_nodes"))
     keys = {problem["key"] for _, _, result in rows for problem in json.loads(result or "[]")}
     check(
         keys >= {cluster.coordinator.name, cluster.nodes[2].name},

@@ -42,7 +42,6 @@ COMPLETED = "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'"
 BLOCKED_HANDLERS = """SELECT count(*) FROM pg_stat_activity
     WHERE datname = current_database() AND wait_event = 'advisory' AND query ~ 'INTO ledger'"""
 SCHEDULE_INVOICE = "SELECT jobq.schedule('invoice:' || %s, 'at 2100-01-01 08:00', 'ledger')"
-SETUP, UNSCHEDULE, UNFINISHED = page_code("sql", "shards")
 
 parser = argparse.ArgumentParser()
 parser.add_argument(
@@ -67,7 +66,8 @@ def set_up_shard(server, number):
     """Creates each language's database, with the page's SQL."""
     for database in DATABASES:
         server.sql("postgres", f"CREATE DATABASE {database}")
-        server.sql(database, re.sub(r"set_shard\(\d+\)", f"set_shard({number})", SETUP))
+        setup = page_code("text=jobq.set_shard(1)")
+        server.sql(database, setup.replace("set_shard(1)", f"set_shard({number})"))
         server.sql(database, f"{TABLES}; {QUEUE_SETTINGS}")
 
 
@@ -121,12 +121,13 @@ class Load:
             producer.join()
         for server in shards.values():
             for database in DATABASES:
-                server.sql(database, UNSCHEDULE)
+                server.sql(database, page_code("text=SELECT jobq.unschedule"))
+        unfinished = page_code("text=SELECT count(*) FROM jobq.jobs")
         require(
             becomes(
                 lambda: (
                     not any(
-                        server.value(database, UNFINISHED)
+                        server.value(database, unfinished)
                         for server in shards.values()
                         for database in DATABASES
                     )

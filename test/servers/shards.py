@@ -3,7 +3,6 @@
 import app
 from load import (
     DATABASES,
-    SETUP,
     by_account,
     check,
     check_invoices,
@@ -23,7 +22,8 @@ def test(load):
 
     load.start(lambda database: {n: server.url(database) for n, server in shards.items()})
     stop_and_hang(shards[1], others=[shards[0], shards[2]])
-    shards[1].sql(DATABASES[0], SETUP)  # also works in a database that has jobq and jobs
+    # The setup also works in a database that has jobq and jobs.
+    shards[1].sql(DATABASES[0], app.page_code("text=jobq.set_shard(1)"))
 
     # The schedules move as they would if the third server had just been added.
     schedule_invoices(lambda account: shards[account % 2])

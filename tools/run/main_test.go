@@ -206,9 +206,8 @@ func TestInvalidArgumentsAreRejected(t *testing.T) {
 
 func TestDocumentedExampleScriptWorks(t *testing.T) {
 	f := setUp(t, "")
-	_, script, _ := strings.Cut(string(must(os.ReadFile("../../doc/guides/jobq-run.md"))), "```sh suite=run\n")
-	script, _, _ = strings.Cut(script, "```")
-	f.write("count.sh", script)
+	blocks := exec.Command("bash", "../../test/lib/blocks.sh", "../../doc/guides/jobq-run.md", "suite=run")
+	f.write("count.sh", string(must(blocks.Output())))
 	id, next := f.enqueue(`"one two three"`, ""), f.enqueue("1", "")
 	f.drain("--max-jobs", "1", "--poll", "--", "./count.sh")
 	f.equal("outcomes", []string{outcome(id), outcome(next)}, `[completed 1 {"words": 3} ready 0]`)

@@ -236,7 +236,7 @@ types()
 {
 	local section
 	for section in "${@:2}"; do
-		blocks "$1" "$section" shell
+		blocks "$1" heading="$section" language=shell
 	done | sed -E 's/jobq-dev (start|env|stop)/& "$@"/' >"$JOBQ_TMP/typed"
 	dev stop && rm -r "$dir" && timeout 600 bash -e -o pipefail "$JOBQ_TMP/typed" "${where[@]}" </dev/null
 }

@@ -7,9 +7,7 @@ use Jobq;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my @blocks =
-  slurp_file('doc/operations/managed-postgresql.md') =~ /^```(?:sql|sh)\b[^\n]*\n(.*?)^```$/gms;
-
+my $page = 'doc/operations/managed-postgresql.md';
 my $managed =
   jobq_node('managed', preload => '', extension => 0, init => [ allows_streaming => 'logical' ]);
 $node = jobq_node(
@@ -18,12 +16,15 @@ $node = jobq_node(
 	initdb => 1,
 	conf => "wal_retrieve_retry_interval = 100ms\n");
 
-# Returns the page's only block that contains $text, with our address in place of its example's.
+# Returns the page's block that contains $text, with our address in place of its example's. Further
+# arguments are conditions for blocks.sh.
 sub block
 {
-	my ($text) = @_;
-	my @found = grep { index($_, $text) >= 0 } @blocks;
-	die "the page has @{[ scalar @found ]} blocks with $text" unless @found == 1;
+	my ($text, @conditions) = @_;
+	my ($code, $error) = run_command(
+		[ 'bash', 'test/lib/blocks.sh', $page, "text=$text", 'after=\f', @conditions ]);
+	my @found = split /\f/, $code;
+	die "the page has @{[ scalar @found ]} blocks with $text: $error" unless @found == 1;
 	my $address = sprintf('host=%s port=%d', $managed->host, $managed->port);
 	return $found[0] =~ s/host=app\.example\.org/$address/r;
 }
@@ -209,7 +210,7 @@ subtest 'a row that blocks replication' => sub {
 	enqueue(2);
 	becomes(sub { slurp_file($node->logfile, $log_start) =~ /no equivalent in encoding "LATIN1"/ },
 		'the log shows the error');
-	sql((grep { $_ eq "ALTER SUBSCRIPTION jobq_outbox DISABLE;\n" } @blocks)[0]);
+	sql(block('DISABLE', 'heading=Remove a row that blocks replication'));
 	drop_slot(block('pg_drop_replication_slot') =~ s/-42/$id/r);
 	receive();
 	publish();

@@ -5,7 +5,7 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
-const { spawn, spawnSync } = require('child_process');
+const { execFileSync, spawn, spawnSync } = require('child_process');
 const { once } = require('events');
 const fs = require('fs');
 const net = require('net');
@@ -19,11 +19,28 @@ const { sendMail } = require('./mail');
 const pool = new Pool({ allowExitOnIdle: true });
 const env = { ...process.env, NEXT_TELEMETRY_DISABLED: '1', NEXT_MANUAL_SIG_HANDLE: 'true' };
 
-// Save each of this suite's examples under the file name in its opening comment.
-const manual = fs.readFileSync('manual.md', 'utf8');
-for (const [, code, file] of manual.matchAll(/^```\w+ suite=bundlers\n(\/\/ (\S+)\n.*?)^```$/gms)) {
-	fs.mkdirSync(path.dirname(file), { recursive: true });
-	fs.writeFileSync(file, code);
+const NEST = 'doc/frameworks/nestjs.md';
+const NEXT = 'doc/frameworks/nextjs.md';
+
+// Returns the page's code block that contains the text.
+function example(page, text) {
+	const options = { cwd: process.env.JOBQ_SRC, encoding: 'utf8' };
+	return execFileSync('bash', ['test/lib/blocks.sh', page, `text=${text}`], options);
+}
+
+// Saves the page's examples that have these file names in their opening comments.
+function save(page, ...files) {
+	for (const file of files) {
+		fs.mkdirSync(path.dirname(file), { recursive: true });
+		fs.writeFileSync(file, example(page, `// ${file}`));
+	}
+}
+
+// Runs one of the manual's esbuild commands, which must not warn.
+function runEsbuild(command) {
+	const build = spawnSync('sh', ['-c', command], { encoding: 'utf8' });
+	assert.equal(build.status, 0, build.stderr);
+	assert.doesNotMatch(build.stderr, /\[WARNING\]/);
 }
 
 async function until(what, check) {
@@ -91,20 +108,28 @@ test('a worker runs from a minified esbuild CommonJS bundle', async (t) => {
 });
 
 test('a worker runs from an esbuild ES module bundle', async (t) => {
-	const banner = { js: /--banner:js="([^"]*)"/.exec(manual)[1] };
-	await deploy(t, [await bundle('single.js', '../single.mjs', { format: 'esm', banner })]);
+	const command = example('doc/operations/deploying-workers.md', 'npx esbuild');
+	runEsbuild(command.replace('worker.js', 'single.js').replace('worker.mjs', '../single.mjs'));
+	await deploy(t, ['../single.mjs']);
 });
 
 test('the standalone worker for a Next.js app runs from an esbuild bundle', async (t) => {
-	await deploy(t, [await bundle('worker.mjs', '../worker.cjs')]);
+	save(NEXT, 'worker.mjs');
+	fs.writeFileSync('.env.local', '');
+	const commands = example(NEXT, 'npx esbuild').replaceAll('worker.cjs', '../worker.cjs');
+	const [build, run] = commands.split('\n');
+	runEsbuild(build);
+	await deploy(t, run.split(' ').slice(1));
 });
 
 test('NestJS waits for running jobs before it closes pools', async (t) => {
+	save(NEST, 'jobs.service.ts');
 	const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
 	await deploy(t, [await bundle('nest.ts', 'nest.cjs', { packages: 'external', tsconfigRaw })]);
 });
 
 test('a NestJS app serves the dashboard', async (t) => {
+	save(NEST, 'jobs.service.ts', 'main.ts');
 	const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
 	const main = await bundle('main.ts', 'main.cjs', { packages: 'external', tsconfigRaw });
 	const PORT = await freePort();
@@ -116,6 +141,8 @@ test('a NestJS app serves the dashboard', async (t) => {
 });
 
 test('a Next.js app serves the dashboard and runs an in-process worker', async (t) => {
+	save(NEXT, 'worker.mjs', 'instrumentation.js');
+	save(NEXT, 'app/mail/route.js', 'app/admin/jobs/[[...path]]/route.js');
 	const next = require.resolve('next/dist/bin/next');
 	const config = { outputFileTracingRoot: __dirname, experimental: { cpus: 1 } };
 	fs.writeFileSync('package.json', '{}');

@@ -26,9 +26,8 @@ bash clients/conformance/install.sh node "$JOBQ_TMP/library" &&
 	cp -a "$cache/node_modules" clients/node/integration/*.{js,ts} "$app/" &&
 	tar -xf "$app/$(npm pack --silent --pack-destination "$app" "$JOBQ_TMP/library")" \
 		--strip-components=1 -C "$app/node_modules/jobq-client" &&
-	cat doc/frameworks/{nextjs,nestjs}.md doc/operations/deploying-workers.md >"$app/manual.md" &&
 	cd "$app" || exit 1
-node --test --test-reporter=tap builds.test.js | tee "$JOBQ_TMP/tap"
+JOBQ_SRC=$JOBQ_SRC node --test --test-reporter=tap builds.test.js | tee "$JOBQ_TMP/tap"
 status=${PIPESTATUS[0]}
 echo "$(grep -c '^ok ' "$JOBQ_TMP/tap") passed, $(grep -c '^not ok ' "$JOBQ_TMP/tap") failed"
 exit "$status"

@@ -16,7 +16,8 @@ const { createJob } = require('../dist/worker/job-store');
 const { url, sql, queue, verify } = require('./support');
 
 const root = path.join(__dirname, '..');
-const readme = fs.readFileSync(path.join(root, 'README.md'), 'utf8');
+// The esbuild option that README.md gives.
+const BANNER = `--banner:js="import { createRequire } from 'module'; const require = createRequire(import.meta.url);"`;
 
 async function install(t) {
 	const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-package-'));
@@ -72,7 +73,7 @@ test('the packed library works from the CLI and in an ES module bundle', async (
 		bundle: true,
 		format: 'esm',
 		platform: 'node',
-		banner: { js: /--banner:js="(.*)"/.exec(readme)[1] },
+		banner: { js: /--banner:js="(.*)"/.exec(BANNER)[1] },
 	});
 	fs.rmSync(path.join(dir, 'node_modules'), { recursive: true });
 	assert.equal((await node('bundle.mjs')).stdout, '4\n');

@@ -6,7 +6,7 @@ set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
-. test/docs/recipes/block.sh
+. test/lib/blocks.sh
 
 if ! { ruby -e 'require "rails"' && [ -e /usr/share/php/Illuminate/autoload.php ]; } 2>/dev/null; then
 	echo "Debian's Rails and Laravel packages are not installed"
@@ -92,11 +92,11 @@ export RECIPE=$JOBQ_TMP/recipe
 mkdir -p "$RECIPE"/{config,script}
 
 new_database rails
-block doc/frameworks/rails.md 1 >"$RECIPE/jobq_adapter.rb"
-block doc/frameworks/rails.md 2 >"$RECIPE/script/jobq_worker.rb"
+blocks doc/frameworks/rails.md number=1 >"$RECIPE/jobq_adapter.rb"
+blocks doc/frameworks/rails.md number=2 >"$RECIPE/script/jobq_worker.rb"
 cp test/docs/recipes/rails.rb "$RECIPE/config/environment.rb"
 # The application has no Gemfile, so the page's command runs without Bundler.
-read -ra rails_worker < <(block doc/frameworks/rails.md 3 | sed 's/^bundle exec //')
+read -ra rails_worker < <(blocks doc/frameworks/rails.md number=3 | sed 's/^bundle exec //')
 check 'Rails: the worker refuses to start inside the executor' rejects_runner
 check 'Rails: jobs are enqueued' in_rails enqueue_jobs
 jobq_sql "SELECT jobq.alter_queue('default', lease => '3 s')" >/dev/null
@@ -110,9 +110,9 @@ check 'Rails: a job can tell that its worker is stopping' \
 	marked shutdown 'shutdown-running shutdown-stopping'
 
 new_database laravel
-block doc/frameworks/laravel.md 1 >"$RECIPE/JobqQueue.php"
-{ echo '<?php' && block doc/frameworks/laravel.md 2; } >"$RECIPE/boot.php"
-{ echo '<?php return [' && block doc/frameworks/laravel.md 3 && echo '];'; } >"$RECIPE/connections.php"
+blocks doc/frameworks/laravel.md number=1 >"$RECIPE/JobqQueue.php"
+{ echo '<?php' && blocks doc/frameworks/laravel.md number=2; } >"$RECIPE/boot.php"
+{ echo '<?php return [' && blocks doc/frameworks/laravel.md number=3 && echo '];'; } >"$RECIPE/connections.php"
 check 'Laravel: jobs are enqueued' php test/docs/recipes/laravel.php enqueue
 check_jobs Laravel php test/docs/recipes/laravel.php queue:work --sleep=1 --queue=default,graveyard
 check 'Laravel: the driver counts jobs by state' php test/docs/recipes/laravel.php count

@@ -6,6 +6,7 @@ import hashlib
 import json
 import re
 import shutil
+import subprocess
 import time
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -157,17 +158,17 @@ def test_response_over_64_kb_is_cut(queue, httpbin):
 # 4. PHP's built-in web server, without a php.ini
 
 
-def manual(language):
-    """Returns the first code block in the given language from doc/guides/jobq-run.md."""
-    page = (TARGETS.parents[3] / "doc/guides/jobq-run.md").read_text()
-    return re.search(rf"^```{language}\b.*?\n(.*?)^```", page, re.MULTILINE | re.DOTALL)[1]
+def manual(*conditions):
+    """Returns the code blocks in doc/guides/jobq-run.md that meet blocks.sh's conditions."""
+    command = ["bash", "test/lib/blocks.sh", "doc/guides/jobq-run.md", *conditions]
+    return subprocess.check_output(command, cwd=TARGETS.parents[3], text=True)
 
 
 @pytest.fixture
 def php(db, start, tmp_path):
     """Starts PHP, by default with the manual's route, which inserts a shipment for each job."""
-    (tmp_path / "jobs.php").write_text(manual("php"))
-    db.execute("DROP TABLE IF EXISTS shipment;" + manual("sql"))
+    (tmp_path / "jobs.php").write_text(manual("language=php"))
+    db.execute("DROP TABLE IF EXISTS shipment;" + manual("language=sql", "text=CREATE TABLE shipment"))
 
     def php(script="jobs.php", port=None):
         port = port or free_port()

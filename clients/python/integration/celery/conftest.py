@@ -3,7 +3,6 @@
 import contextlib
 import os
 import pathlib
-import re
 import signal
 import subprocess
 import sys
@@ -44,8 +43,8 @@ def pytest_sessionstart(session):
     as_superuser("CREATE DATABASE shop OWNER shop", "postgres")
     sql("CREATE EXTENSION jobq; CREATE TABLE orders (address text)")
     sql("CREATE TABLE marks (id serial, mark text)")
-    page = (HERE.parents[3] / "doc/frameworks/celery.md").read_text()
-    code = "\n".join(re.findall(r"```python suite=celery\n(.*?)```", page, re.S))
+    blocks = ["bash", "test/lib/blocks.sh", "doc/frameworks/celery.md", "suite=celery", "after=\\n"]
+    code = subprocess.check_output(blocks, cwd=HERE.parents[3], text=True)
     directory = pathlib.Path(os.environ["JOBQ_TMP"]) / "application"
     directory.mkdir()
     (directory / "shop.py").write_text(code.replace("@db.example.org", "@"))

@@ -10,7 +10,7 @@ CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh
-. test/docs/recipes/block.sh
+. test/lib/blocks.sh
 
 page=${1:-doc/frameworks/spring-boot.md}
 here=$PWD/test/docs/recipes/spring
@@ -105,9 +105,9 @@ jobq_tmp
 trap 'kill_application; jobq_cleanup' EXIT
 app=$JOBQ_TMP/shop
 mkdir "$app"
-block "$page" 3 >"$app/Jobq.java"
-block "$page" 4 >"$app/JobqWorker.java"
-{ cat "$here/Shop.java" && block "$page" 2; } >"$app/Shop.java"
+blocks "$page" number=3 >"$app/Jobq.java"
+blocks "$page" number=4 >"$app/JobqWorker.java"
+{ cat "$here/Shop.java" && blocks "$page" number=2; } >"$app/Shop.java"
 javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-path,-classfile -Werror -parameters -proc:none \
 	-cp "$jars/*" -d "$app/classes" "$app"/*.java "$here/Setups.java" || exit 1
 
@@ -122,7 +122,7 @@ printf '%s\n' 'local all all trust' 'host shop shop 127.0.0.1/32 scram-sha-256' 
 printf '%s\n' "listen_addresses = '127.0.0.1'" "port = $port" >>"$JOBQ_DATA/postgresql.conf"
 export PGPORT=$port PGUSER=shop PGDATABASE=shop
 jobq_restart
-jobq_sql "CREATE EXTENSION jobq; $(block "$page" 1)
+jobq_sql "CREATE EXTENSION jobq; $(blocks "$page" number=1)
 	SELECT jobq.create_queue('graveyard'), jobq.create_queue('setups');
 	SELECT jobq.alter_queue('bookings', lease => '5 s', dead_letter_queue => 'graveyard');
 	CREATE TABLE account (id bigint PRIMARY KEY CHECK (id > 0));

@@ -2,7 +2,6 @@
 
 import os
 import pathlib
-import re
 import shlex
 import subprocess
 import sys
@@ -39,6 +38,12 @@ confirm.using(backend="jobs").enqueue("grace")  # as if it had arrived through t
 """
 
 
+def manual(page, *conditions):
+    """Returns the page's code blocks for this suite that meet blocks.sh's conditions."""
+    command = ["bash", "test/lib/blocks.sh", page, "suite=django", *conditions]
+    return subprocess.check_output(command, cwd=ROOT, text=True)
+
+
 class Outbox(SimpleTestCase):
     def create_database(self, purpose):
         name = f"shop_{purpose}_{os.getpid()}"
@@ -48,8 +53,8 @@ class Outbox(SimpleTestCase):
         return self.enterContext(psycopg.connect(dbname=name, autocommit=True))
 
     def test_project_works_with_an_outbox_in_place_of_the_extension(self):
-        page = (ROOT / "doc/operations/managed-postgresql.md").read_text()
-        example, commands = re.findall(r"^```\w+ suite=django\n(.*?)^```", page, re.S | re.M)
+        page = "doc/operations/managed-postgresql.md"
+        example, commands = manual(page, "language=python"), manual(page, "language=sh")
         *migrations, worker = (shlex.split(line)[1:] for line in commands.splitlines())
         managed, jobs = self.create_database("managed"), self.create_database("jobs")
         managed.execute((ROOT / "tools/jobq-outbox.sql").read_text())

@@ -38,6 +38,7 @@ from shop.tasks import (
     note_finish,
     second_try,
 )
+from shop.test_outbox import manual
 from shop.tests import rows
 
 HERE = pathlib.Path(__file__).parent
@@ -429,8 +430,7 @@ class Setup(SimpleTestCase):
             self.assertIn("sslrootcert=/ca", database_url("default"))
 
     def test_manual_examples_match_this_project(self):
-        manual = (HERE.parents[4] / "doc/frameworks/django.md").read_text()
         project = "".join(path.read_text() for path in HERE.parent.rglob("*.py"))
-        for example in re.findall(r"^```python suite=django\n(.*?)^```", manual, re.S | re.M):
+        for example in manual("doc/frameworks/django.md", "after=\\f").split("\f")[:-1]:
             for part in example.split("\n\n\n"):
                 self.assertTrue(part in project or textwrap.indent(part, "    ") in project, part)
