@@ -119,9 +119,9 @@ is_skipped_catalog(const char *function, const char *message)
 /*
  * Receive a protocol message. We keep each NoticeResponse, and ignore the rest.
  *
- * This must not raise an error that a role could provoke. PostgreSQL also emits messages in critical
- * sections and just after a commit, where any error is a PANIC. A critical section may not even
- * allocate memory, so its messages only reach the server log.
+ * This must not raise an error that a role could provoke. PostgreSQL also emits messages in
+ * critical sections and just after a commit, where any error is a PANIC. A critical section may not
+ * even allocate memory, so its messages only reach the server log.
  */
 static int
 receive_message(char type, const char *fields, size_t length)

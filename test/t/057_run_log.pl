@@ -8,7 +8,7 @@ use JobqCommands;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# Creating a WAL file emits a DEBUG2 message in a critical section. Make that our own process's job.
+# Creating a WAL file emits a DEBUG2 message in a critical section. Keep the WAL writer from doing it.
 $node = jobq_node('main', conf => "wal_recycle = off\nwal_writer_delay = 10s\n");
 my $me = command_user('me');
 
@@ -18,16 +18,17 @@ sql(q{CREATE FUNCTION create_wal_files() RETURNS void LANGUAGE plpgsql SECURITY 
 			PERFORM pg_logical_emit_message(false, 'test', ''), pg_switch_wal();
 		END LOOP;
 		RAISE NOTICE 'created';
+		RAISE 'done'; -- a handler only keeps its notices if it fails
 	END$$});
 
-# Emits a notice at each level until the stack overflows, and returns the error's location. A RAISE
-# with a constant message doesn't check the stack depth itself.
+# Emit a notice at each level until the stack overflows. A RAISE with a constant message doesn't check
+# the stack depth itself, so it should never be the statement that fails.
 $me->query(
 	q{CREATE FUNCTION recurse() RETURNS void LANGUAGE plpgsql AS $$BEGIN
 		RAISE NOTICE 'deeper';
 		PERFORM recurse();
 	END$$});
-sql(q{CREATE FUNCTION overflows() RETURNS text LANGUAGE plpgsql SECURITY DEFINER AS $$
+sql(q{CREATE FUNCTION overflows() RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $$
 	DECLARE
 		context text;
 		failed_notices int := 0;
@@ -42,14 +43,14 @@ sql(q{CREATE FUNCTION overflows() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
 				failed_notices := failed_notices + (context ~ 'at RAISE')::int;
 			END;
 		END LOOP;
-		RAISE NOTICE '% notices failed', failed_notices;
-		RETURN NULL;
+		RAISE '% notices failed', failed_notices;
 	END$$});
 
 my %run = (
 	command => sub { start_command($me, "SELECT $_[0]()") },
 	handler => sub {
-		$me->query("SELECT jobq.create_queue('$_[0]'), jobq.set_handler('$_[0]', '$_[0]()')");
+		$me->query("SELECT jobq.create_queue('$_[0]', max_attempts => 1)");
+		$me->query("SELECT jobq.set_handler('$_[0]', '$_[0]()')");
 		return $me->query("SELECT jobq.enqueue('$_[0]')");
 	});
 
@@ -57,13 +58,12 @@ for my $kind (sort keys %run)
 {
 	my $offset = -s $node->logfile;
 	my $id = $run{$kind}->('create_wal_files');
-	like(finished($id), qr/^completed/, "a $kind completes after messages in a critical section");
+	like(finished($id), qr/^dead.*done/s, "a $kind survives messages in a critical section");
 	like(slurp_file($node->logfile, $offset), qr/filling new WAL file/, 'the server log has them');
 	is(job_log($id), 'created', 'the job log has only the other messages');
 
 	$id = $run{$kind}->('overflows');
-	finished($id);
-	like(job_log($id), qr/^0 notices failed\z/m, "a $kind can emit a notice at any stack depth");
+	like(finished($id), qr/\b0 notices failed/, "a $kind can emit a notice at any stack depth");
 }
 
 verify_ok($node);

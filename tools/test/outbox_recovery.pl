@@ -21,8 +21,8 @@ $node = jobq_node(
 sub block
 {
 	my ($text, @conditions) = @_;
-	my ($code, $error) = run_command(
-		[ 'bash', 'test/lib/blocks.sh', $page, "text=$text", 'after=\f', @conditions ]);
+	my ($code, $error) =
+	  run_command([ 'bash', 'test/lib/blocks.sh', $page, "text=$text", 'after=\f', @conditions ]);
 	my @found = split /\f/, $code;
 	die "the page has @{[ scalar @found ]} blocks with $text: $error" unless @found == 1;
 	my $address = sprintf('host=%s port=%d', $managed->host, $managed->port);

@@ -168,7 +168,9 @@ def manual(*conditions):
 def php(db, start, tmp_path):
     """Starts PHP, by default with the manual's route, which inserts a shipment for each job."""
     (tmp_path / "jobs.php").write_text(manual("language=php"))
-    db.execute("DROP TABLE IF EXISTS shipment;" + manual("language=sql", "text=CREATE TABLE shipment"))
+    db.execute(
+        "DROP TABLE IF EXISTS shipment;" + manual("language=sql", "text=CREATE TABLE shipment")
+    )
 
     def php(script="jobs.php", port=None):
         port = port or free_port()
