@@ -58,7 +58,7 @@ jobs:
           fetch-depth: 0 # the releases suite builds earlier commits
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: '1.27' # upgrade together with golangci-lint in scripts/lint/lint.sh
+          go-version: '1.27' # upgrade together with the linters in scripts/lint/go/go.mod
           check-latest: true
           cache: false
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0

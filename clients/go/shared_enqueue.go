@@ -114,7 +114,7 @@ func sharedPoolFor(pool *pgxpool.Pool) *sharedPool {
 	shared, found := sharedPools.Load(key)
 	if !found {
 		config := pool.Config()
-		//nolint:staticcheck // BeforeAcquire is deprecated, but pgx still calls it
+		//lint:ignore SA1019 BeforeAcquire is deprecated, but pgx still calls it
 		hasHook := config.PrepareConn != nil || config.BeforeAcquire != nil
 		shared, found = sharedPools.LoadOrStore(key, &sharedPool{
 			canShare: !hasHook && config.MaxConns > 1,

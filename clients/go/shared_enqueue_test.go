@@ -262,7 +262,7 @@ func TestEnqueuesAreNotSharedIfCallersCouldDifferOrWait(t *testing.T) {
 			c.PrepareConn = func(context.Context, *pgx.Conn) (bool, error) { return true, nil }
 		}},
 		"BeforeAcquire": {change: func(c *pgxpool.Config) {
-			//nolint:staticcheck // it is deprecated, but pgx still calls it
+			//lint:ignore SA1019 it is deprecated, but pgx still calls it
 			c.BeforeAcquire = func(context.Context, *pgx.Conn) bool { return true }
 		}},
 		"unique key":   {option: jobq.UniqueKey("key")},

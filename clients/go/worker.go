@@ -136,7 +136,8 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 		}
 	case <-w.state.stopRequested:
 		close(w.state.closed)
-		go func() { <-connected; w.claimer.conn.Close() }() //nolint:errcheck // already stopped
+		//lint:ignore S1005 errcheck requires the assignment
+		go func() { _ = <-connected; w.claimer.conn.Close() }()
 		return nil
 	}
 	logStartup(w.config.log, w.config.name, w.slots.concurrency())

@@ -20,6 +20,8 @@ import (
 	_ "gorm.io/driver/postgres"
 )
 
+//lint:file-ignore U1000 the pages use these names
+
 var (
 	ctx    = context.Background()
 	url    = os.Getenv("DATABASE_URL")

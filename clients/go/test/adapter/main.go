@@ -50,7 +50,7 @@ func tell(line object) {
 	}
 	output.Lock()
 	defer output.Unlock()
-	os.Stdout.Write(append(text, '\n'))
+	fmt.Printf("%s\n", text)
 }
 
 // interval parses a duration such as "1 hour" or "500 ms".
