@@ -1,7 +1,7 @@
 #!/bin/bash
-# Checks that this checkout opens the databases of every release in src/sql/releases.txt, as
-# README.md in this directory describes. Arguments are passed to pytest. The last line of output is
-# "N passed, N failed".
+# Checks that this checkout opens the latest release's databases, as README.md in this directory
+# describes. With --all as the first argument, it tests every release in src/sql/releases.txt. Other
+# arguments are passed to pytest. The last line of output is "N passed, N failed".
 set -u -o pipefail
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -87,6 +87,11 @@ while read -r version revision; do
 	fi
 done < <(grep '^[0-9]' src/sql/releases.txt)
 [ ${#releases[@]} != 0 ] || jobq_die 'src/sql/releases.txt lists no releases'
+if [ "${1:-}" = --all ]; then
+	shift
+else
+	releases=("${releases[-1]}")
+fi
 
 jobq_build || exit 1
 . clients/python/integration/celery/install.sh

@@ -4,7 +4,7 @@
 # We make mock releases of this source tree. If it is at 1.0.0, we update straight to 1.0.3, to 1.1.2
 # and to 1.3.0. Only 1.1.0 changes any SQL (see test/t/update). We also update from the latest final
 # release if one is tagged. Each update runs in a private copy of the PostgreSQL installation. The
-# releases suite tests the data of every real release, including candidates.
+# releases-all suite tests the data of every real release, including candidates.
 use strict;
 use warnings;
 
