@@ -7,3 +7,6 @@ install_venv "$CLIENTS_DIR/django" "$JOBQ_SRC/clients/python/integration/django/
 	exit 1
 # shellcheck disable=SC2034 # for the caller
 django_python=$CLIENTS_DIR/django/bin/python
+# Cache bytecode outside the checkout, or each process would compile Django again.
+export PYTHONPYCACHEPREFIX=$CLIENTS_DIR/django/compiled
+unset PYTHONDONTWRITEBYTECODE

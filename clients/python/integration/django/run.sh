@@ -12,13 +12,13 @@ export PYTHONPATH=$PWD/clients/python/src
 
 manage()
 {
-	PGUSER=developer "$django_python" -B $project/manage.py "$@"
+	PGUSER=developer "$django_python" $project/manage.py "$@"
 }
 
 # -P prevents Python from importing the extension's jobq.so from the working directory.
 run_pytest()
 {
-	PGUSER=developer PYTHONPATH=$PYTHONPATH:$PWD/$project "$django_python" -BP -m pytest \
+	PGUSER=developer PYTHONPATH=$PYTHONPATH:$PWD/$project "$django_python" -P -m pytest \
 		-q -W error -p no:cacheprovider --ds shop.settings "$@"
 }
 
@@ -30,7 +30,7 @@ nothing_is_left()
 jobq_start fsync=off jobq.test=on
 jobq_sql 'CREATE ROLE developer LOGIN CREATEDB; CREATE ROLE support ROLE developer' || exit 1
 
-check 'manage.py test' manage test shop --noinput --exclude-tag slow
+check 'manage.py test' manage test shop.tests --noinput
 check 'manage.py test drops its database' nothing_is_left
 check 'pytest-django, without migrations' run_pytest --no-migrations $project/with_pytest.py
 check 'pytest-django drops its database' nothing_is_left

@@ -4,7 +4,7 @@ import dataclasses
 import sys
 
 from django.tasks.exceptions import InvalidTask
-from django.test import TestCase, TransactionTestCase, tag
+from django.test import TestCase, TransactionTestCase
 from jobq.django._backend import task_limits
 from jobq.django.testing import run_tasks
 
@@ -72,6 +72,5 @@ class Threads(Limits, TransactionTestCase):
         self.assertEqual(Order.objects.count(), 3)
 
 
-@tag("slow")
 class Processes(Threads):
     options = ("--processes=1",)

@@ -68,7 +68,7 @@ class Outbox(SimpleTestCase):
 
         enqueue = ["manage.py", "shell", "--command", ENQUEUE]
         for arguments in (*migrations, enqueue, [*worker, "--until-empty"]):
-            command = [sys.executable, "-B", *arguments, "--settings=with_outbox", "--verbosity=0"]
+            command = [sys.executable, *arguments, "--settings=with_outbox", "--verbosity=0"]
             subprocess.run(command, cwd=HERE.parent, env=env, check=True)
 
         query = "SELECT options ->> 'name', options ->> 'unique_key' FROM jobq.outbox"

@@ -10,7 +10,7 @@ import tempfile
 import time
 
 from django.db import connection
-from django.test import TransactionTestCase, tag
+from django.test import TransactionTestCase
 
 from shop.tasks import echo, wait_for_file
 from shop.test_tasks import HERE, reloaded
@@ -24,7 +24,6 @@ PROGRAM = """if True:
     """
 
 
-@tag("slow")
 class Reload(TransactionTestCase):
     def setUp(self):
         directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))

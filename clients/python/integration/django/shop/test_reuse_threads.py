@@ -9,7 +9,7 @@ from asgiref.local import Local
 from asgiref.sync import sync_to_async
 from django.core.management import call_command
 from django.db import connection, connections, transaction
-from django.test import TransactionTestCase, tag
+from django.test import TransactionTestCase
 from django.utils import timezone
 
 from shop.models import Order
@@ -189,12 +189,10 @@ class Persistent(Isolation, TransactionTestCase):
         # A slot gets a second thread if its next task arrives before the first thread is idle.
         self.assertLessEqual(count_sessions(work_in_one_slot), 3)
 
-    @tag("slow")
     def test_tasks_in_a_child_process_reuse_the_connection(self):
         options = "--settings=shop.settings_persistent", "--until-empty", "--processes=1"
         self.assertEqual(count_sessions(lambda: run_command(*options)), 1)
 
-    @tag("slow")
     def test_traceback_does_not_keep_the_connection_busy_in_a_child_process(self):
         results = [fail_while_streaming.enqueue(), query.enqueue(PID)]
         run_command("--settings=shop.settings_persistent", "--until-empty", "--processes=1")

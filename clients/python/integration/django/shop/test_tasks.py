@@ -21,7 +21,7 @@ from django.core import checks
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
-from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings, tag
+from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
 from django.utils import timezone, translation
 from jobq.django import JobError
 from jobq.django._handler import database_url
@@ -316,7 +316,7 @@ class Producer(TransactionTestCase):
         )
         database = connection.settings_dict["NAME"]
         env = {**os.environ, "SHOP_DATABASE": database, "DJANGO_SETTINGS_MODULE": "shop.settings"}
-        command = [sys.executable, "-B", "-c", program]
+        command = [sys.executable, "-c", program]
         loaded = set(subprocess.check_output(command, cwd=HERE.parent, env=env, text=True).split())
         self.assertIn("jobq.django._backend", loaded)
         self.assertNotIn("jobq._worker", loaded)
@@ -346,11 +346,9 @@ class Worker(TransactionTestCase):
         self.assertIn(jobq.get_job(connection, new).state, ("ready", "delayed"))
         self.assertEqual(reloaded(known).status, "SUCCESSFUL")
 
-    @tag("slow")
     def test_command_sends_task_finished_after_recording_the_outcome(self):
         self.assertRegex(self.run_two_tasks("--queue=default=1"), r"state=FAILED\n  Traceback")
 
-    @tag("slow")
     def test_command_sends_task_finished_for_tasks_in_child_processes(self):
         self.run_two_tasks("--processes=1")
 
