@@ -26,6 +26,9 @@ exec </dev/null
 . scripts/lib/environment.sh
 jobq_reset_environment
 export JOBQ_CHECKOUT=$PWD
+# Go compiles twice as fast without inlining and debug information, and with fewer collections. If
+# all suites agree on CGO_ENABLED, they can share the compiled packages.
+export JOBQ_GOFLAGS="'-gcflags=all=-l -dwarf=false' '-toolexec=env GOGC=400'" CGO_ENABLED=0
 
 PASSED_TEST='^ok |\.\.\.* ok | PASSED '
 FAILED_TEST='^ *not ok\b| FAILED\b|# +Failed test|^Dubious'

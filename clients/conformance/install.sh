@@ -62,7 +62,9 @@ case $library in
 		;;
 	go)
 		cd test
-		go build -o "$directory/adapter" ./adapter
+		# Take turns, because concurrent builds would each compile every dependency.
+		mkdir -p "$CLIENTS_DIR"
+		flock "$cache.lock" go build -o "$directory/adapter" ./adapter
 		program values go run -C "$PWD" ./values
 		;;
 esac

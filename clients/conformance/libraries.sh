@@ -3,7 +3,7 @@
 # conformance scenarios. The last line of output is `N passed, N failed`.
 #
 #	libraries.sh                  everything, with each scenario once per language
-#	libraries.sh go scenarios     selected parts: node, python, go, scenarios, values
+#	libraries.sh go scenarios     selected parts: node, python, go, scenarios, values, alerts
 #	libraries.sh --chaos          only the scenarios, including slow and mixed-language runs,
 #	                              followed by repeats.py; --chaos-sample runs one fault per library
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
@@ -70,6 +70,7 @@ part_go()
 	JOBQ_TMP='' JOBQ_DATA=''
 	start_server
 	cd clients/go || return 1
+	export CGO_ENABLED=1 # for the race detector
 	tests '^--- PASS: ' go test -race -count=1 -v ./...
 	cd test || return 1
 	tests '^--- PASS: ' go test -race -count=1 -v ./...
@@ -121,16 +122,21 @@ part_sample()
 	runner sweep.py --sample node python threads go
 }
 
+part_alerts()
+{
+	runner alert_rules.py
+}
+
 part_stalls()
 {
-	runner alert_rules.py && runner stalls.py node python threads go || return 1
+	runner stalls.py node python threads go || return 1
 	. clients/python/integration/celery/install.sh
 	PYTHONSAFEPATH='' runner celery_stalls.py "$celery_python"
 }
 
 part_stalls-sample()
 {
-	runner alert_rules.py && runner stalls.py --sample node python threads go
+	runner stalls.py --sample node python threads go
 }
 
 part_programs()

@@ -63,7 +63,10 @@ class Play:
         self.proxies = {}
         self.has_outbox = False
         self.transaction = None  # the connection of a `begin` step
-        self.database = Database(server, database)
+        self.recycle = not scenario.needs_new_database()
+        self.database = (
+            server.reuse_database(database) if self.recycle else Database(server, database)
+        )
 
     def run(self):
         """Returns None if the scenario passes, or else the lines of a failure report."""
@@ -79,11 +82,15 @@ class Play:
                 raise Failure("\n".join("%s: %s" % problem for problem in problems))
             return None
         except (Failure, psycopg2.Error, RuntimeError) as failure:
+            self.recycle = False
             return self.report(step, failure)
         finally:
             self.close()
             self.server.restore()
-            self.database.drop()
+            if self.recycle:
+                self.database.recycle(list(self.adapters))
+            else:
+                self.database.drop()
 
     def close(self):
         for adapter in self.adapters.values():

@@ -22,6 +22,13 @@ class Scenario:
         """Returns whether the scenario disturbs a server, a connection or a process."""
         return self.uses("server", "pooler", "signal", "supervise", *NETWORK_FAULTS)
 
+    def needs_new_database(self):
+        """Returns whether the scenario changes more than Database.recycle() can undo."""
+        changes = r"\b(CREATE|ALTER|DROP|GRANT|REVOKE|INSERT INTO|set_shard|drain_worker)\b"
+        return self.uses("server", "pooler", "sessions", "outbox", "options") or any(
+            re.search(changes, text) for _, text in self.steps
+        )
+
     def has_two_programs(self):
         return any(" B " in " %s " % text.split("=")[0] for _, text in self.steps)
 

@@ -81,6 +81,7 @@ PGDATABASE=scenario jobq_sql 'CREATE EXTENSION jobq;
 	GRANT ALL ON SCHEMA public TO app;
 	ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO app;
 	ALTER DEFAULT PRIVILEGES GRANT ALL ON SEQUENCES TO app' || exit 1
+psql -Xq -v ON_ERROR_STOP=1 -d scenario -f "$JOBQ_SRC/sql/include/cached_verify.sql" || exit 1
 jobq_sql 'ALTER DATABASE scenario ALLOW_CONNECTIONS false' || exit 1
 jobq_sql "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
 	WHERE datname = 'scenario'" >/dev/null

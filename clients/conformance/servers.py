@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import queue
 import subprocess
 import threading
 import time
@@ -10,6 +11,16 @@ import psycopg2
 import psycopg2.extras
 
 HERE = os.path.dirname(os.path.abspath(__file__))
+
+OTHER_SESSIONS = """FROM pg_stat_activity WHERE datname = current_database()
+    AND backend_type = 'client backend' AND pid <> pg_backend_pid()"""
+# Only the role that reported a worker can remove it.
+FORGET_WORKER = "SET LOCAL ROLE app; SELECT jobq.report_worker('%s', '{}', stopped => true)"
+RESET = """DEALLOCATE ALL; RESET ALL; SELECT pg_advisory_unlock_all();
+    SELECT jobq.unschedule(name) FROM jobq_internal.schedule;
+    SELECT jobq.test_reset();
+    SELECT jobq.alter_queue(name, reset => '{dead_letter_queue}') FROM jobq_internal.queue;
+    SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue"""
 
 
 class Server:
@@ -31,6 +42,7 @@ class Server:
             raise SystemExit("the server did not start")
         self.port, self.pooler_port, self.password, self.built = answer[1:]
         self.stopped = set()
+        self.spare_databases = queue.SimpleQueue()
 
     def tell(self, command):
         """Stops or starts the server or the pooler, and waits for the command to finish."""
@@ -65,6 +77,13 @@ class Server:
         self.process.stdin.write("crashes\n")
         self.process.stdin.flush()
         return list(iter(self.process.stdout.readline, "done\n"))
+
+    def reuse_database(self, name):
+        """Returns a database that was recycled, or else a new one with this name."""
+        try:
+            return self.spare_databases.get_nowait()
+        except queue.Empty:
+            return Database(self, name)
 
     def restore(self):
         """Restarts the server and the pooler if a scenario left them stopped."""
@@ -150,8 +169,14 @@ class Database:
     def run(self, statement):
         """Runs a statement and returns its rows, or an empty list if it has no result set."""
         if self.connection is None or self.connection.closed:
-            self.connection = self.server.connect(self.name)
+            self.connection, self.prepared = self.server.connect(self.name), {}
         cursor = self.connection.cursor()
+        # Many queries are polled, and the views take far longer to plan than to read.
+        if statement.startswith("SELECT") and ";" not in statement:
+            if statement not in self.prepared:
+                cursor.execute(f"PREPARE query_{len(self.prepared)} AS {statement}")
+                self.prepared[statement] = len(self.prepared)
+            statement = f"EXECUTE query_{self.prepared[statement]}"
         cursor.execute(statement)
         return cursor.fetchall() if cursor.description else []
 
@@ -183,6 +208,24 @@ class Database:
     def close(self):
         if self.connection is not None:
             self.connection.close()
+
+    def recycle(self, workers):
+        """Empties the database for reuse_database(), once the workers with these names are dead.
+
+        This is much cheaper than a new database, but doesn't undo changes to the catalog.
+        """
+        # The server would remember a time in the future, such as that of its last stall.
+        if self.run("SELECT jobq.clock() > clock_timestamp()")[0][0]:
+            self.drop()
+            return
+        self.run(f"SELECT pg_terminate_backend(pid) {OTHER_SESSIONS}")
+        if self.poll(f"SELECT count(*) = 0 {OTHER_SESSIONS}", 60) is not None:
+            raise RuntimeError("could not terminate the sessions in " + self.name)
+        for name in workers:
+            self.run(FORGET_WORKER % name)
+        self.run(RESET)
+        self.prepared = {}
+        self.server.spare_databases.put(self)
 
     def drop(self):
         self.close()

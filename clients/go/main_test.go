@@ -1,6 +1,8 @@
 // Shared test fixtures: a database on the server named by the PG variables, queues and workers.
 // Tests that need an ORM live in the separate module test/, which symlinks this file.
 
+//lint:file-ignore U1000 the module test/ uses only some of these helpers
+
 package jobq_test
 
 import (
@@ -67,7 +69,9 @@ func inNewDatabase(tests func()) error {
 	if pool, err = pgxpool.New(ctx, ""); err != nil {
 		return err
 	}
-	if _, err := pool.Exec(ctx, "CREATE EXTENSION jobq"); err != nil {
+	// This only speeds up verify(), so it's fine that the module test/ doesn't find the file.
+	cachedVerify, _ := os.ReadFile("../../sql/include/cached_verify.sql")
+	if _, err := pool.Exec(ctx, "CREATE EXTENSION jobq;"+string(cachedVerify)); err != nil {
 		return err
 	}
 	tests()

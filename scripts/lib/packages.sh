@@ -10,7 +10,7 @@
 CLIENTS_DIR=${JOBQ_CLIENTS_DIR:-${XDG_CACHE_HOME:-${HOME:-/var/tmp}/.cache}/jobq-clients}
 
 # Stop Go from downloading a different toolchain. With -trimpath, checkouts share cached builds.
-export GOTOOLCHAIN=local GOFLAGS='-buildvcs=false -trimpath'
+export GOTOOLCHAIN=local GOFLAGS="-buildvcs=false -trimpath ${JOBQ_GOFLAGS:-}"
 export GOMODCACHE=$CLIENTS_DIR/go/mod GOCACHE=$CLIENTS_DIR/go/build
 
 # install_once DIRECTORY VERSIONS COMMAND...: recreate the directory and run the command to populate

@@ -7,10 +7,11 @@ CREATE FUNCTION public.queue_rows() RETURNS SETOF jobq_internal.queue LANGUAGE p
 	$$BEGIN RETURN QUERY TABLE jobq_internal.queue; END$$;
 ALTER EXTENSION jobq ADD FUNCTION public.queue_rows;
 
-SELECT format($$CREATE OR REPLACE FUNCTION jobq.verify() RETURNS TABLE (rule text, detail text)
-		LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-		SET enable_nestloop = off SET jit = off AS %L$$,
-	replace(replace(pg_get_function_sqlbody('jobq.verify'::regproc),
-		'BEGIN ATOMIC', 'BEGIN RETURN QUERY'),
-		'jobq_internal.queue ', 'public.queue_rows() '))
-\gexec
+DO $do$BEGIN
+	EXECUTE format($$CREATE OR REPLACE FUNCTION jobq.verify() RETURNS TABLE (rule text, detail text)
+			LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+			SET enable_nestloop = off SET jit = off AS %L$$,
+		replace(replace(pg_get_function_sqlbody('jobq.verify'::regproc),
+			'BEGIN ATOMIC', 'BEGIN RETURN QUERY'),
+			'jobq_internal.queue ', 'public.queue_rows() '));
+END$do$;

@@ -12,6 +12,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -20,6 +21,7 @@ import pytest
 import jobq
 
 DATABASE = f"jobq_python_{os.getpid()}"
+CACHED_VERIFY = Path(__file__).parents[3] / "sql/include/cached_verify.sql"
 numbers = itertools.count(1)
 
 
@@ -38,6 +40,7 @@ def database() -> Iterator[None]:
             admin.execute(f"ALTER DATABASE {DATABASE} SET jobq.test = on")
             with psycopg.connect(dbname=DATABASE) as connection:
                 connection.execute("CREATE EXTENSION jobq")
+                connection.execute(CACHED_VERIFY.read_bytes())
         except psycopg.Error as error:
             pytest.exit(
                 "The tests need a server that preloads jobq, and a superuser: set PGHOST, PGPORT"
@@ -78,12 +81,21 @@ def working(*jobs: Any, url: str = "", **options: Any) -> Iterator[jobq.Worker]:
         assert not thread.is_alive()
 
 
-@pytest.fixture
-def db() -> Iterator[psycopg.Connection[Any]]:
+@pytest.fixture(scope="session")
+def verifier() -> Iterator[psycopg.Connection[Any]]:
+    """A connection that lasts for all tests, so that it only plans verify() once."""
     with psycopg.connect(autocommit=True) as connection:
         yield connection
+
+
+@pytest.fixture
+def db(verifier: psycopg.Connection[Any]) -> Iterator[psycopg.Connection[Any]]:
+    # Many tests poll a view, which takes far longer to plan than to read.
+    options = "-c plan_cache_mode=force_generic_plan"
+    with psycopg.connect(autocommit=True, options=options) as connection:
+        yield connection
         until(lambda: connection.execute("SELECT sum(active) = 0 FROM jobq.queues").fetchone()[0])
-        assert connection.execute("SELECT * FROM jobq.verify()").fetchall() == []
+        assert verifier.execute("SELECT * FROM jobq.verify()").fetchall() == []
 
 
 @pytest.fixture
@@ -103,7 +115,7 @@ class Jobs:
 
     def column(self, expression: str, condition: str = "true") -> list[Any]:
         sql = f"SELECT {expression} FROM jobq.jobs WHERE queue = %s AND {condition} ORDER BY job_id"
-        return [row[0] for row in self.db.execute(sql, (self.queue,))]
+        return [row[0] for row in self.db.execute(sql, (self.queue,), prepare=True)]
 
     def ended(self) -> bool:
         unfinished = "state IN ('ready', 'active', 'delayed', 'pending')"
