@@ -2,9 +2,10 @@
 # Run a test/check.sh suite that uses "make installcheck" or prove, against a temporary server. The
 # last line of output is "N passed, N failed".
 #
-#	installcheck.sh regress|isolation|sql-long|pgtap|tap|tap-long [FILE...]
+#	installcheck.sh regress|isolation|sql-long|pgtap|tap|tap-more|tap-long [FILE...]
 #	installcheck.sh packager [MAKE ARGUMENT...]    test a build without debug points, on a server
 #	                                               with default settings
+#	installcheck.sh packager --quick               the same, unoptimized and with a single test
 set -u
 CDPATH='' cd "$(dirname "$0")/../.." || exit 1
 . scripts/lib/server.sh
@@ -34,6 +35,7 @@ default_files()
 		pgtap) printf '%s\n' test/pgtap/*.sql ;;
 		tap) quick tools/test/{outbox,top}.pl test/t/0[0-7]*.pl ;;
 		sql-long) grep -E '\.(sql|spec)$' test/long.txt ;;
+		tap-more) sed '/^# The long set only/q' test/long.txt | grep '\.pl$' ;;
 		tap-long) grep '\.pl$' test/long.txt ;;
 	esac
 }
@@ -71,6 +73,10 @@ pgtap()
 if [ "$suite" = packager ]; then
 	# Build without the precompiled header, which could hide a missing #include.
 	unset JOBQ_BUILT
+	if [ "${1:-}" = --quick ]; then
+		export COPT='-O0 -g0 -U_FORTIFY_SOURCE'
+		set -- REGRESS=dequeue ISOLATION=
+	fi
 	jobq_build WERROR=1 PRECOMPILE= || exit 1
 else
 	jobq_build WERROR=1 DEBUG=1 || exit 1
@@ -96,7 +102,7 @@ case $suite in
 		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'requires pgTAP'; exit 77; }
 		run=(pgtap "${files[@]}")
 		;;
-	tap | tap-long)
+	tap | tap-more | tap-long)
 		# This test runs the Python library, and is skipped without a Python that supports it.
 		if [[ ${files[*]} == *071_extension_update* ]] && jobq_has_python; then
 			install_venv "$JOBQ_CACHE/update-test" scripts/requirements.txt || exit 1

@@ -22,6 +22,11 @@ CREATE ROLE peer_user LOGIN PASSWORD 'secret';
 """
 
 
+def pytest_addoption(parser):
+    description = "try each action with every concurrent change, instead of a fifth of them"
+    parser.addoption("--all-changes", action="store_true", help=description)
+
+
 def pytest_configure():
     # Treat SIGTERM like Ctrl-C, so that the fixtures stop the browser and jobq-web.
     signal.signal(signal.SIGTERM, signal.default_int_handler)

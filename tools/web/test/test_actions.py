@@ -373,7 +373,7 @@ def test_a_second_operator_meets_every_action_that_can_go_stale():
     }
 
 
-def test_every_action_runs_once_and_reports_what_happened(web, open_page):
+def test_every_action_runs_once_and_reports_what_happened(web, open_page, request):
     web.sql("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS ''")
     web.sql(
         "GRANT EXECUTE ON FUNCTION jobq.drain_worker, jobq.undrain_worker, jobq.start_handlers"
@@ -381,6 +381,8 @@ def test_every_action_runs_once_and_reports_what_happened(web, open_page):
     )
     page = open_page()
     runs = [(action, change) for action in ACTIONS for change in action.outcomes()]
+    if not request.config.getoption("--all-changes"):
+        runs = [run for n, run in enumerate(runs) if run[1] is None or n % 5 == 0]
     for n, (action, change) in enumerate(runs):
         print(action.statement, action.buttons, change)
         run_action(web, page, action, f"q{n:03}", change)
