@@ -21,8 +21,8 @@ sql(q{CREATE FUNCTION create_wal_files() RETURNS void LANGUAGE plpgsql SECURITY 
 		RAISE 'done'; -- a handler only keeps its notices if it fails
 	END$$});
 
-# Emit a notice at each level until the stack overflows. A RAISE with a constant message doesn't check
-# the stack depth itself, so it should never be the statement that fails.
+# Emit a notice at each level until the stack overflows. If that happens while a notice is being sent,
+# the error has no context.
 $me->query(
 	q{CREATE FUNCTION recurse() RETURNS void LANGUAGE plpgsql AS $$BEGIN
 		RAISE NOTICE 'deeper';
@@ -40,7 +40,7 @@ sql(q{CREATE FUNCTION overflows() RETURNS void LANGUAGE plpgsql SECURITY DEFINER
 				PERFORM recurse();
 			EXCEPTION WHEN statement_too_complex THEN
 				GET STACKED DIAGNOSTICS context = PG_EXCEPTION_CONTEXT;
-				failed_notices := failed_notices + (context ~ 'at RAISE')::int;
+				failed_notices := failed_notices + (context = '')::int;
 			END;
 		END LOOP;
 		RAISE '% notices failed', failed_notices;
