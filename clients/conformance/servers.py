@@ -12,8 +12,10 @@ import psycopg2.extras
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
-OTHER_SESSIONS = """FROM pg_stat_activity WHERE datname = current_database()
-    AND backend_type = 'client backend' AND pid <> pg_backend_pid()"""
+# Returns true once no other session is left. PgBouncer may still be opening one.
+TERMINATE_OTHERS = """SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity
+    WHERE datname = current_database() AND backend_type = 'client backend'
+        AND pid <> pg_backend_pid()"""
 # Only the role that reported a worker can remove it.
 FORGET_WORKER = "SET LOCAL ROLE app; SELECT jobq.report_worker('%s', '{}', stopped => true)"
 RESET = """DEALLOCATE ALL; RESET ALL; SELECT pg_advisory_unlock_all();
@@ -218,8 +220,7 @@ class Database:
         if self.run("SELECT jobq.clock() > clock_timestamp()")[0][0]:
             self.drop()
             return
-        self.run(f"SELECT pg_terminate_backend(pid) {OTHER_SESSIONS}")
-        if self.poll(f"SELECT count(*) = 0 {OTHER_SESSIONS}", 60) is not None:
+        if self.poll(TERMINATE_OTHERS, 60) is not None:
             raise RuntimeError("could not terminate the sessions in " + self.name)
         for name in workers:
             self.run(FORGET_WORKER % name)
