@@ -47,7 +47,7 @@ def most(events):
 
 
 class Play:
-    """One run of a scenario, in its own database.
+    """One run of a scenario, in a database that nothing else uses meanwhile.
 
     `programs` holds the commands that start adapters A and B. `way` is the connection mode: direct
     or pooled.

@@ -74,7 +74,7 @@ if [ $tablespace = small ]; then
 	jobq_sql "CREATE TABLESPACE small LOCATION '$JOBQ_TMP/small'" || exit 1
 fi
 
-# Each scenario gets a copy of this database. It cannot be copied while a session, such as jobq's
+# The scenarios run in copies of this database. It cannot be copied while a session, such as jobq's
 # scheduler, is connected to it.
 jobq_sql "CREATE DATABASE scenario TABLESPACE $tablespace" || exit 1
 PGDATABASE=scenario jobq_sql 'CREATE EXTENSION jobq;
