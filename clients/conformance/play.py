@@ -88,7 +88,7 @@ class Play:
             self.close()
             self.server.restore()
             if self.recycle:
-                self.database.recycle(list(self.adapters))
+                self.database.recycle()
             else:
                 self.database.drop()
 

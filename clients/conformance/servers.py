@@ -211,8 +211,8 @@ class Database:
         if self.connection is not None:
             self.connection.close()
 
-    def recycle(self, workers):
-        """Empties the database for reuse_database(), once the workers with these names are dead.
+    def recycle(self):
+        """Empties the database for reuse_database(), once its workers are dead.
 
         This is much cheaper than a new database, but doesn't undo changes to the catalog.
         """
@@ -222,7 +222,7 @@ class Database:
             return
         if self.poll(TERMINATE_OTHERS, 60) is not None:
             raise RuntimeError("could not terminate the sessions in " + self.name)
-        for name in workers:
+        for (name,) in self.run("SELECT worker FROM jobq.workers WHERE library IS NOT NULL"):
             self.run(FORGET_WORKER % name)
         self.run(RESET)
         self.prepared = {}
