@@ -112,7 +112,8 @@ lint_go()
 	go vet "${target:=./...}" || status=1
 	"$go_tools/staticcheck" "$target" || status=1
 	# Allow the usual unchecked calls. A deferred rollback always fails after a commit.
-	"$go_tools/errcheck" -ignore 'fmt:.*,os:Remove|Setenv,^(Close|Flush|Rollback)$' "$target" || status=1
+	"$go_tools/errcheck" -ignore 'fmt:.*,os:Remove|Setenv|Unsetenv,^(Close|Flush|Rollback)$' "$target" ||
+		status=1
 	exit $status
 )
 
