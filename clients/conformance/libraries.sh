@@ -8,7 +8,7 @@
 #	                              followed by repeats.py; --chaos-sample runs one fault per library
 #	libraries.sh --sweep          only sweep.py; --sample runs an eighth of it
 #	libraries.sh --programs       only programs.py and rounds.py; --soak runs far more programs,
-#	                              and --programs-sample a fifth of them
+#	                              and --programs-sample a few of them
 #	libraries.sh --stalls         only the checks for stalls; --stalls-sample runs a few of them
 set -u
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -63,7 +63,8 @@ part_python()
 	check 'import-linter' "$python" "$CLIENTS_DIR/python-library/bin/lint-imports" --no-cache
 }
 
-# The tests that need other dependencies, such as ORMs, are in a second module.
+# The tests that need other dependencies, such as ORMs, are in a second module. The lint suite runs
+# go vet.
 part_go()
 {
 	# Use a separate server, because one test overflows the server-wide event buffer.
@@ -71,9 +72,9 @@ part_go()
 	start_server
 	cd clients/go || return 1
 	export CGO_ENABLED=1 # for the race detector
-	tests '^--- PASS: ' go test -race -count=1 -v ./...
+	tests '^--- PASS: ' go test -race -vet=off -count=1 -v ./...
 	cd test || return 1
-	tests '^--- PASS: ' go test -race -count=1 -v ./...
+	tests '^--- PASS: ' go test -race -vet=off -count=1 -v ./...
 	check_server
 }
 
@@ -148,7 +149,7 @@ part_programs()
 
 part_programs-sample()
 {
-	runner programs.py --count 20 node python threads go
+	runner programs.py --sample --count 20 node python threads go
 }
 
 part_soak()

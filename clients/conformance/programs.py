@@ -470,6 +470,7 @@ def main(directory):
         "--count", type=int, default=100, help="programs per handler (default: 100)"
     )
     parser.add_argument("--soak", dest="count", action="store_const", const=2000)
+    parser.add_argument("--sample", action="store_true", help="run every third combination")
     options = parser.parse_intermixed_args()
     libraries, handlers, runs = (
         [word for word in choices if word in options.words]
@@ -492,8 +493,9 @@ def main(directory):
         setups = itertools.starmap(
             Setup, itertools.product(libraries, handlers or HANDLERS, runs or RUNS)
         )
+        chosen = list(filter(Setup.is_possible, setups))[:: 3 if options.sample else 1]
         with concurrent.futures.ThreadPoolExecutor(CONCURRENT_SETUPS) as pool:
-            for title, lines in pool.map(report, filter(Setup.is_possible, setups)):
+            for title, lines in pool.map(report, chosen):
                 results.append(not lines)
                 print(f"{'not ok' if lines else 'ok'} - {title}", *lines, sep="\n#   ", flush=True)
         crashes = server.crashes()

@@ -10,6 +10,17 @@ import pytest
 from application import HERE, INSERT, MOUNTS, TMP, Application, receive
 from browser import Browser, until
 
+SAMPLE = "express5", "fetch", "asgi-url", "django-wsgi", "go-pgx"
+
+
+def pytest_addoption(parser):
+    description = "test every mount, instead of one for each kind of web server"
+    parser.addoption("--all-mounts", action="store_true", help=description)
+
+
+def selected_mounts(config):
+    return MOUNTS if config.getoption("--all-mounts") else SAMPLE
+
 
 def pytest_configure():
     # Treat SIGTERM like Ctrl-C, so that the fixtures stop the browser and the application.
@@ -19,14 +30,14 @@ def pytest_configure():
         signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
-def pytest_xdist_auto_num_workers():
-    return len(MOUNTS)
+def pytest_xdist_auto_num_workers(config):
+    return len(selected_mounts(config))
 
 
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
     def applies_to_mount(item):
-        marker = item.get_closest_marker("mounts")
-        return not marker or item.callspec.params["bare_app"].startswith(marker.args)
+        mount, marker = item.callspec.params["bare_app"], item.get_closest_marker("mounts")
+        return mount in selected_mounts(config) and (not marker or mount.startswith(marker.args))
 
     items[:] = filter(applies_to_mount, items)
 

@@ -1,8 +1,9 @@
 #!/bin/bash
-# Runs one HTTP and browser suite against every way to mount the dashboard. The last line is
+# Runs one HTTP and browser suite against the ways to mount the dashboard. The last line is
 # "N passed, N failed". Arguments are passed to pytest.
 #
-#	bash tools/web/test/mounts/run.sh                          all tests
+#	bash tools/web/test/mounts/run.sh                          one mount per kind of web server
+#	bash tools/web/test/mounts/run.sh --all-mounts             every framework and driver
 #	bash tools/web/test/mounts/run.sh -k 'django and origin'   selects by mount and test name
 set -eu
 CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/../../../.."
