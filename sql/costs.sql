@@ -93,7 +93,7 @@ SELECT starts('two');
 SELECT jobq.set_cost(:job, :token, 1);
 SELECT job ->> 8 AS queue, count(*)
 	FROM jsonb_array_elements(jobq._dequeue_any('{two,free}', 10, NULL, NULL, NULL, NULL, NULL,
-		NULL, 1000, NULL, NULL)::jsonb - 0) job
+		NULL, 1000, NULL, NULL, protocol => 1)::jsonb - 0) job
 	GROUP BY 1 ORDER BY 1;
 
 -- enqueue_many() and schedules also accept costs, and invalid costs are rejected.

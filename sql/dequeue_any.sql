@@ -16,7 +16,7 @@ CREATE FUNCTION claim(queues text[], max_jobs int DEFAULT 1, wait interval DEFAU
 	$$SELECT job ->> 8, job -> 3, job ->> 9
 		FROM jsonb_array_elements(
 			jobq._dequeue_any(queues, max_jobs, NULL, 'w', wait, group_batch, NULL, max_each,
-				max_bytes, group_batch_each, NULL)::jsonb - 0) job$$;
+				max_bytes, group_batch_each, NULL, protocol => 1)::jsonb - 0) job$$;
 
 -- Queues are tried in array order, moving on only when a queue has too few jobs.
 SELECT take('{b,a}', 2);

@@ -4,7 +4,7 @@ SELECT jobq.create_queue('q'), jobq.create_queue('children');
 CREATE FUNCTION claim(queue text, OUT id bigint, OUT token bigint, OUT flags int) LANGUAGE sql AS $$
 	SELECT (job ->> 0)::bigint, (job ->> 1)::bigint, (job ->> 15)::int
 	FROM jsonb_array_elements(jobq._dequeue_any(ARRAY[queue], 1, NULL, NULL, NULL, NULL, NULL, NULL,
-		NULL, NULL, NULL)::jsonb - 0) job
+		NULL, NULL, NULL, protocol => 1)::jsonb - 0) job
 $$;
 -- Lists the children in order, without their IDs.
 CREATE FUNCTION finished(id bigint, token bigint, OUT waits jsonb, OUT children jsonb)

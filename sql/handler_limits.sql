@@ -8,7 +8,7 @@ CREATE FUNCTION claim(queue text, handlers jsonb)
 	SELECT (j ->> 0)::bigint, (j ->> 1)::bigint, j ->> 2, (j -> 5)::int,
 		round((j ->> 7)::numeric / 60000), (j -> 15)::int
 	FROM jsonb_array_elements(jobq._dequeue_any(ARRAY[queue], 100, '2 hours', 'w', NULL, 10, NULL,
-		NULL, NULL, NULL, NULL, handlers::text)::jsonb - 0) j
+		NULL, NULL, NULL, NULL, handlers::text, protocol => 1)::jsonb - 0) j
 $$;
 CREATE VIEW limits AS
 	SELECT j.name, j.state, j.attempt, j.max_attempts, f.max_attempts = j.max_attempts AS job_agrees,

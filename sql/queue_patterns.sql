@@ -23,7 +23,7 @@ SELECT taken('{nothing*}');
 CREATE FUNCTION taken(queues text[], max_each int[]) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(DISTINCT job ->> 8, ' ') || ': ' || count(*)
 	FROM jsonb_array_elements(jobq._dequeue_any(queues, 1000, NULL, NULL, NULL, NULL, NULL,
-		max_each, NULL, NULL, NULL)::jsonb - 0) job
+		max_each, NULL, NULL, NULL, protocol => 1)::jsonb - 0) job
 	WHERE jobq.release((job ->> 0)::bigint, (job ->> 1)::bigint) IS NOT NULL
 $$;
 SELECT taken('{*,mail.*,sms}', '{NULL,0,0}');

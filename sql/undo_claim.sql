@@ -4,7 +4,7 @@ SELECT jobq.create_queue('a', max_attempts => 1), jobq.create_queue('b'),
 	jobq.create_queue('parallel', group_concurrency => 2);
 CREATE FUNCTION claim(id bigint, queues text[], max_jobs int) RETURNS int LANGUAGE sql AS $$
 	SELECT jsonb_array_length(jobq._dequeue_any(queues, max_jobs, NULL, 'w', NULL, 3, NULL, NULL,
-		NULL, NULL, id)::jsonb) - 1
+		NULL, NULL, id, protocol => 1)::jsonb) - 1
 $$;
 CREATE VIEW states AS
 	SELECT queue, state, attempt, crashes, count(*) FROM jobq.jobs GROUP BY 1, 2, 3, 4 ORDER BY 1, 2;
@@ -51,6 +51,6 @@ SELECT count(jobq.enqueue(queue, max_attempts => n))
 	FROM unnest('{auto,fail,retry}'::text[]) queue, generate_series(1, 2) n;
 SELECT job ->> 8 AS on_crash, job -> 5 AS max_attempts, job -> 15 AS crash_uses_attempt
 	FROM jsonb_array_elements(jobq._dequeue_any('{auto,fail,retry}', 6, NULL, NULL, NULL, NULL,
-		NULL, NULL, NULL, NULL, NULL)::jsonb - 0) job;
+		NULL, NULL, NULL, NULL, NULL, protocol => 1)::jsonb - 0) job;
 
 SELECT * FROM jobq.verify();

@@ -193,7 +193,7 @@ replace_key_owner(UniqueEnqueueState *state, Snapshot snapshot, int64 owner_id)
 				return ENQUEUE_REPLACED;
 			}
 			(void) transition_finish(&state->tables, queue, state->old_job, OUTCOME_CANCELLED,
-									 &(JobAttempt) {.number = location.attempt});
+									 &(JobAttempt) {.number = location.attempt, .replaced = true});
 			CommandCounterIncrement();
 			break;
 	}

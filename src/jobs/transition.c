@@ -308,6 +308,17 @@ record_finished_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Jo
 		xact_record_duration(queue, LATENCY_RUN, attempt_duration(tables, attempt));
 }
 
+/* Record in a cancelled job's history row whether a dependency or a replacement was the cause. */
+static void
+record_cancel_cause(TupleTableSlot *history, TupleTableSlot *job, const JobAttempt *attempt)
+{
+	bool was_replaced_while_active =
+		slot_bool(job, Anum_job_outdated) && !slot_bool(job, Anum_job_cancel_requested);
+
+	if (attempt->failed_dependency != 0 || attempt->replaced || was_replaced_while_active)
+		slot_set(history, Anum_history_cancelled_by, Int64GetDatum(attempt->failed_dependency));
+}
+
 /*
  * Finish a job as completed, cancelled or expired: delete its row, and add it to the history if the
  * queue keeps one. Returns false if the row was already deleted.
@@ -334,6 +345,8 @@ transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 	{
 		TupleTableSlot *history = begin_history_row(tables, queue, job, outcome, attempt, &steps);
 
+		if (outcome == OUTCOME_CANCELLED)
+			record_cancel_cause(history, job, attempt);
 		move_failures(history, Anum_history_failures, job_id, failed);
 		finish_history_row(tables);
 	}

@@ -66,6 +66,9 @@ typedef struct JobAttempt
 	 * refers to the previous attempt.
 	 */
 	bool uncounted;
+	/* Why a waiting job is being cancelled, unless someone called cancel(). */
+	bool replaced;
+	int64 failed_dependency;
 } JobAttempt;
 
 #define RETRY_IN_DEFAULT INT64CONST(-1)

@@ -20,6 +20,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/outgoing_job.h"
+#include "monitoring/explain_cancellation.h"
 #include "monitoring/explain_dependencies.h"
 #include "monitoring/related_jobs.h"
 #include "store/job_outcome.h"
@@ -217,8 +218,12 @@ describe_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedJobSe
 			stuck = dependency->outcome != OUTCOME_COMPLETED;
 			if (dependency->outcome == OUTCOME_DEAD)
 				explain_dead_dependency(list, "dependency", name, dependency);
+			else if (dependency->replaced)
+				reason_add(list, "dependency", "%s was replaced by a newer job and will not complete.",
+						   name);
 			else
 				reason_add(list, "dependency", "%s %s", name, outcome_phrases[dependency->outcome]);
+			explain_key_owner(list, dependency, search->snapshot);
 			break;
 		case JOB_IS_PENDING:
 			stuck = depends_transitively_on(search, search->snapshot, id, job->id, budget);
@@ -272,6 +277,7 @@ describe_indirect_blockers(ReasonList *list, const JobInfo *job, RelatedJobSearc
 			explain_dead_dependency(list, kind, name, info);
 		else
 			reason_add(list, kind, "%s %s", name, outcome_phrases[info->outcome]);
+		explain_key_owner(list, info, search->snapshot);
 		job_info_free(info);
 	}
 	if (more)

@@ -34,6 +34,7 @@
 #include "jobs/groups/group_settings.h"
 #include "jobs/outgoing_job.h"
 #include "jobs/workflows/signal.h"
+#include "monitoring/explain_cancellation.h"
 #include "monitoring/explain_dependencies.h"
 #include "monitoring/explain_handlers.h"
 #include "monitoring/explain_locks.h"
@@ -140,6 +141,7 @@ describe_outcome(ExplainJobState *es)
 		case OUTCOME_CANCELLED:
 			add_reason(es, "state", "The job was cancelled at %s.",
 					   format_time_column(es, JOB_FINISHED));
+			explain_cancellation(&es->list, job, es->snapshot);
 			break;
 		case OUTCOME_EXPIRED:
 			add_reason(es, "state",
@@ -322,6 +324,7 @@ describe_details(ExplainJobState *es)
 				   job->location == JOB_IN_LEASE
 					   ? "The job was replaced by a newer one and will not be retried."
 					   : "The job is outdated, so it is retried only if you select it by its ID.");
+	explain_key_owner(&es->list, job, es->snapshot);
 	if (error && job->outcome != OUTCOME_COMPLETED)
 		add_reason(es, "last_error", "Last error: %.*s", utf8_clip_chars(error, MAX_ERROR_CHARS),
 				   error);

@@ -435,6 +435,11 @@ set_history_columns(JobInfo *info)
 	copy_column(info, JOB_FINISHED, Anum_history_finished);
 	copy_column(info, JOB_RESULT, Anum_history_result);
 	copy_column(info, JOB_FAILURES, Anum_history_failures);
+	if (!slot_attisnull(info->slot, Anum_history_cancelled_by))
+	{
+		info->failed_dependency = DatumGetInt64(slot_value(info->slot, Anum_history_cancelled_by));
+		info->replaced = info->failed_dependency == 0;
+	}
 	set_last_error(info);
 }
 

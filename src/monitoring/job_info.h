@@ -80,6 +80,8 @@ typedef struct JobInfo
 	int lease_index;             /* the job's position in the lease */
 	const char *attempts_source; /* see attempts_source(); NULL if the job is in the history */
 	const char *dead_reason;     /* dead_letter.reason, if the job is dead */
+	bool replaced;               /* the job was cancelled because a newer one took its key */
+	int64 failed_dependency;     /* the dependency that got the job cancelled, or 0 */
 } JobInfo;
 
 extern JobInfo *job_info_find(int64 id, Snapshot snapshot);

@@ -32,6 +32,7 @@ problems(). Returns no rows if job_id is NULL.
 It detects:
 - Delays, retry backoff and dependencies, including those that will never complete.
 - A dead, cancelled, expired or deleted job further upstream, within about 5,000 dependencies.
+- The dependency or replacement that got a job cancelled, and the job that now has its unique key.
 - A dead child job, or a saved failure that a retry would replay.
 - A worker that released the job and gave a reason.
 - A paused queue or group, including who paused it, when and why.

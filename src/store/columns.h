@@ -367,7 +367,8 @@ enum
 	Anum_history_group_lease,
 	Anum_history_dependent,
 	Anum_history_round,
-	Natts_history = Anum_history_round
+	Anum_history_cancelled_by,
+	Natts_history = Anum_history_cancelled_by
 };
 
 /* Per-table index numbers. The order must match table_names in installation.c. */

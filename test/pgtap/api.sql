@@ -174,7 +174,7 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'id token created started finished expiry queue_id attempt max_attempts priority state '
 			'name group_key unique_key worker payload headers result progress failures enqueued_by '
 			'batch steps crashes cost log given_attempts given_cost timeout group_lease '
-			'dependent round')) t (name, columns);
+			'dependent round cancelled_by')) t (name, columns);
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1',
 		'all history tables have the same columns')
 	FROM pg_class

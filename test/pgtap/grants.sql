@@ -95,7 +95,7 @@ INSERT INTO expected
 		('_enqueue_json', 'e', $$SELECT jobq._enqueue_json('{q}', '1', NULL) > 0$$),
 		('_dequeue_any', 'c',
 			$$SELECT jobq._dequeue_any('{{q}}', 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL,
-				NULL)$$),
+				NULL, protocol => 1)$$),
 		('_finished_waits', 'c', $$SELECT jobq._finished_waits({active}, {token})$$),
 		('_undo_claim', 'c', $$SELECT jobq._undo_claim(1)$$),
 		('_complete_many', 'c',

@@ -223,6 +223,7 @@ class Server:
         listed = [f"{k} => {literal(k, v, now)}" for k, v in arguments.items()]
         if function == "_dequeue_any":
             listed += [f"{k} => NULL" for k in CLAIM_ARGUMENTS if k not in arguments]
+            listed.append("protocol => 1")
         source, columns = f"jobq.{function}({', '.join(listed)})", COLUMNS.get(function)
         if function == "_dequeue_any":
             source = " ".join(CLAIM_ROWS.split()).format(source, CLAIM_COLUMNS)

@@ -325,7 +325,7 @@ subtest 'a wait with an ID times out before statement_timeout' => sub {
 	for my $wait (
 		q{CALL jobq._wait('{unhurried}', '1 hour', NULL, 1, NULL)},
 		q{SELECT jobq._dequeue_any('{unhurried}', 1, NULL, 'w', '1 hour', NULL, NULL, NULL, NULL,
-			NULL, 2)})
+			NULL, 2, protocol => 1)})
 	{
 		is(sql("SET statement_timeout = '3 s'; $wait"), '', 'the call returns no job');
 		is(sql("SET transaction_timeout = '3 s'; $wait"), '', 'so it does for transaction_timeout')
@@ -354,7 +354,7 @@ subtest '_is_running() finds a statement by its tag, for any role' => sub {
 subtest '_interrupt_wait() ends a wait by its ID' => sub {
 	sql(q{CREATE ROLE outsider; SELECT jobq.grant_queue('empty', 'outsider', '{consume}')});
 	my $claim = q{SELECT jobq._dequeue_any('%s', 1, NULL, '%s', '1 hour', NULL, NULL, NULL, NULL,
-		NULL, %%d)};
+		NULL, %%d, protocol => 1)};
 	my %waits = (
 		'a claim' => sprintf($claim, '{q}', 'w'),
 		'a claim for two queues' => sprintf($claim, '{empty,q}', 'w'),

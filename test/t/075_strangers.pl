@@ -131,7 +131,7 @@ my %arguments = (
 	schedule_next => [q{'@daily', start_after => '2000-01-01'}],
 	_next_start => [ map { qq{'$_', '-infinity', 'infinity'} } '{q}', '{q*}' ],
 	once => [ q{'key'}, q{'other'} ],
-	_dequeue_any => [ map { "'$_', " . join ', ', ('NULL') x 10 } '{q}', '{q*}' ],
+	_dequeue_any => [ map { "'$_', " . join ', ', ('NULL') x 11, 1 } '{q}', '{q*}' ],
 	wait => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
 	_wait => [q{'{q}', '0', NULL, 1, NULL}],
 	wait_job => [ map { "$_, '0'" } @jobs ],

@@ -221,7 +221,8 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 	-- Don't pretty-print deeply nested values: indentation could inflate them a thousandfold.
 	CROSS JOIN LATERAL (SELECT array_agg(
 			CASE WHEN v @? 'strict $.**{12}' THEN v::text ELSE jsonb_pretty(v) END ORDER BY n)
-		FROM unnest(ARRAY[j.payload, j.headers, j.result]) WITH ORDINALITY u (v, n)
+		FROM unnest(ARRAY[j.payload, j.headers, CASE j.name WHEN j.headers ->> 'jobq_tags'
+			THEN jobq._without_tags(j.result) ELSE j.result END]) WITH ORDINALITY u (v, n)
 		WHERE p.shown) t (texts)
 
 --- explain_job any
@@ -285,6 +286,7 @@ WITH part AS (
 )
 SELECT t.kind, t.attempt, t.started_at, t.finished_at, t.worker, t.state,
 	CASE WHEN t.kind <> 'step' THEN t.name WHEN t.name = 'jobq.checkpoint' THEN 'checkpoint'
+		WHEN starts_with(t.name, 'jobq.checkpoint:') THEN 'checkpoint of ' || substr(t.name, 17)
 		ELSE regexp_replace(t.name, '^(jobq[.]failed:)?(jobq[.]children:)?', '') END AS name,
 	CASE WHEN s.shown THEN t.error END AS error,
 	CASE WHEN s.shown AND t.state = 'failed' THEN left(CASE jsonb_typeof(t.result)
@@ -295,7 +297,8 @@ SELECT t.kind, t.attempt, t.started_at, t.finished_at, t.worker, t.state,
 		WHEN 'object' THEN t.result ->> 'message'
 		ELSE t.result #>> '{}' END, 600) END AS message,
 	CASE WHEN s.shown AND t.state <> 'failed'
-		THEN left(nullif(t.result, 'null')::text, 120) END AS result
+		THEN left(nullif(CASE t.kind WHEN 'step' THEN jobq._without_tags(t.result) ELSE t.result END,
+			'null')::text, 120) END AS result
 FROM (
 		SELECT * FROM entry
 		WHERE kind <> 'step' OR 'jobq.failed:' || name NOT IN (SELECT name FROM part WHERE failed)

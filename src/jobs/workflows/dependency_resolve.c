@@ -140,6 +140,7 @@ typedef struct DependentJob
 	int64 scan_start_id;
 	/* Number of dependency rows that we skipped in this round because we hadn't locked the job */
 	int nunprocessed;
+	int64 failed_dependency;   /* set by evaluate_dependent() if its verdict is to cancel */
 	AfterDeadPolicy policy;    /* cached after_dead policy */
 	bool policy_valid;         /* has policy been fetched in this round? */
 	bool needs_exclusive_lock; /* the job must be locked exclusively */
@@ -957,7 +958,10 @@ evaluate_dependent(ResolveState *state, DependentJob *dependent, Snapshot snapsh
 		if (row.keeps_pending && !(batch_closed && row.on_job == dependent->id))
 			verdict = VERDICT_WAIT;
 		else if (!row.keeps_pending && get_after_dead_policy(state, dependent) == AFTER_DEAD_CANCEL)
+		{
 			verdict = VERDICT_CANCEL;
+			dependent->failed_dependency = row.on_job;
+		}
 	}
 	store_scan_end(&scan);
 	return verdict;
@@ -988,6 +992,7 @@ cancel_dependent_by_policy(ResolveState *state, DependentJob *dependent)
 	if (verdict != VERDICT_CANCEL || !remove_pending_ticket(state, dependent->id, &queue, &ticket))
 		return;
 	attempt.number = ticket.attempt;
+	attempt.failed_dependency = dependent->failed_dependency;
 	(void) transition_finish(&state->tables, queue, state->job_slot, OUTCOME_CANCELLED, &attempt);
 	state->converged = false; /* the cancellation added a new action */
 }

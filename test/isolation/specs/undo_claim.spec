@@ -8,7 +8,7 @@ session lost
 step begin    { BEGIN; }
 step claim
 {
-	SELECT jobq._dequeue_any(ARRAY['q'], 9, NULL, 'w', NULL, 2, NULL, NULL, NULL, NULL, 7)
+	SELECT jobq._dequeue_any(ARRAY['q'], 9, NULL, 'w', NULL, 2, NULL, NULL, NULL, NULL, 7, protocol => 1)
 		IS NOT NULL AS got_jobs;
 }
 step commit   { COMMIT; }
