@@ -47,6 +47,7 @@ class Generator:
         self.signals, self.rolls_back = signals and not rolls_back, rolls_back
         self.is_interrupted = holds or run == "graceful"
         self.has_checkpoint = False  # in the current round
+        self.pages_in_steps = seed % 2 == 0  # a job can't also use a checkpoint outside steps
         self.candidates = []  # the options of the effects that could hold
         exhausts = self.random.random() < 0.3
         position = Position(
@@ -119,7 +120,9 @@ class Generator:
             makers += [self.step, self.parallel, self.parallel, self.try_, self.try_, self.each]
             makers += [self.ignore, self.rescue, self.rescue]
             makers += [self.children, self.start] * (position.may_wait and not position.in_child)
-        if not (self.has_checkpoint or position.in_loop or position.in_child):
+        if self.pages_in_steps:
+            makers += [self.pages] * 2
+        elif not (self.has_checkpoint or position.in_loop or position.in_child):
             makers.append(self.pages)
         return self.random.choice(makers)(dataclasses.replace(position, depth=position.depth + 1))
 
@@ -194,7 +197,8 @@ class Generator:
         """Beside a wait, the loop must be in a step, or replaying that wait may be fatal."""
         self.has_checkpoint = True
         loop = ["pages", next(self.labels), self.random.randint(1, 3)]
-        return ["step", next(self.labels), [loop]] if position.is_beside_wait else loop
+        needs_step = self.pages_in_steps or position.is_beside_wait
+        return ["step", next(self.labels), [loop]] if needs_step else loop
 
 
 def is_final(options):

@@ -206,8 +206,8 @@ const actions = {
 		for (const action of list) await act(action, context);
 	},
 	after: ([ms, action], context) => sleep(ms).then(() => act(action, context)),
-	program: async ([body, suffix], context) => {
-		context.result = await programs.runProgram(body, suffix, context.job, context.tx);
+	program: async ([body, suffix, isChild], context) => {
+		context.result = await programs.runProgram(body, suffix, context.job, context.tx, isChild);
 	},
 	exit: (status) => process.exit(status),
 };

@@ -2,6 +2,7 @@
 // README in that directory describes the nodes.
 'use strict';
 
+const assert = require('assert/strict');
 const fs = require('fs');
 const path = require('path');
 const { setTimeout: sleep } = require('timers/promises');
@@ -11,6 +12,24 @@ const child = jobq.defineJob('do', { queue: 'q' });
 
 const tell = (line) => process.stdout.write(`${JSON.stringify(line)}\n`);
 const marker = (name) => path.join(process.env.JOBQ_SCRATCH, name);
+
+// Every step, checkpoint and child job stores these beside its value, and must get them back.
+const TYPED = [
+	new Date(0),
+	Buffer.from('ab'),
+	new Uint8Array([255]),
+	5n,
+	new URL('https://example.org/?a=1'),
+	Temporal.Instant.fromEpochMilliseconds(1),
+	{ jobq_type: 'Buffer', value: 'mine' },
+];
+const pack = (value) => [value, TYPED];
+
+function unpack([value, typed]) {
+	assert.deepEqual(typed, TYPED);
+	assert.equal(String(typed), String(TYPED)); // deepEqual() can't see inside a Temporal value
+	return value;
+}
 
 // Returns true only the first time, across all processes.
 function once(name) {
@@ -31,11 +50,11 @@ async function holdUntilAborted({ job, run }) {
 }
 
 async function step({ job, run }, name, work, maxAttempts) {
-	const start = () => {
+	const start = async () => {
 		tell({ event: 'step', job: job.id, name, late: run.isAborted });
-		return work();
+		return pack(await work());
 	};
-	const value = await job.step(name, start, { maxAttempts });
+	const value = unpack(await job.step(name, start, { maxAttempts }));
 	tell({ event: 'stepped', job: job.id, name });
 	return value;
 }
@@ -110,24 +129,27 @@ const nodes = {
 	wait: ({ job }, _, name, ms) => job.suspend(name, { timeout: ms }),
 	children(context, _, label, bodies) {
 		const { job, suffix } = context;
-		const payloads = bodies.map((body) => [{ program: [body, suffix] }]);
+		const payloads = bodies.map((body) => [{ program: [body, suffix, true] }]);
 		const name = label + suffix;
-		return waitForChildren(context, name, job.runMany(name, child, payloads));
+		const call = job.runMany(name, child, payloads);
+		return waitForChildren(context, name, call).then((results) => results.map(unpack));
 	},
 	async start(context, value, label, childBody, body) {
 		const { job, suffix } = context;
-		const started = await job.start(label + suffix, child, [{ program: [childBody, suffix] }]);
+		const payload = [{ program: [childBody, suffix, true] }];
+		const started = await job.start(label + suffix, child, payload);
 		const meanwhile = await sequence(context, value, body);
-		return [await waitForChildren(context, label + suffix, started.result()), meanwhile];
+		return [unpack(await waitForChildren(context, label + suffix, started.result())), meanwhile];
 	},
 	continue: ({ job, suffix }, _, body) => job.continueAsNew([{ program: [body, suffix] }]),
 	async pages(context, value, label, count) {
 		const { job } = context;
-		for (let page = (job.checkpoint?.page ?? 0) + 1; page <= count; page++) {
+		const read = () => job.checkpoint && unpack(job.checkpoint);
+		for (let page = (read()?.page ?? 0) + 1; page <= count; page++) {
 			await nodes.effect(context, value, `${label}.${page}`, {});
-			await job.saveCheckpoint({ page, at: label });
+			await job.saveCheckpoint(pack({ page, at: label }));
 		}
-		return job.checkpoint;
+		return read();
 	},
 };
 
@@ -137,7 +159,9 @@ async function sequence(context, first, body) {
 	return value;
 }
 
-const runProgram = (body, suffix, job, tx) =>
-	sequence({ job, tx, suffix, run: { isAborted: false } }, null, body);
+async function runProgram(body, suffix, job, tx, isChild) {
+	const value = await sequence({ job, tx, suffix, run: { isAborted: false } }, null, body);
+	return isChild ? pack(value) : value;
+}
 
 module.exports = { child, recordAbort, runProgram };

@@ -105,6 +105,7 @@ export interface JobRow {
 	worker: string | null;
 	progress: unknown;
 	result: unknown;
+	plain_result: unknown;
 	last_error: string | null;
 	error_kind: string | null;
 	failures: FailureRow[] | null;
@@ -148,7 +149,7 @@ export function toJobInfo(row: JobRow): JobInfo {
 		maxAttempts: row.max_attempts,
 		worker: row.worker,
 		progress: row.progress,
-		result: row.result,
+		result: row.plain_result ?? row.result,
 		lastError: row.last_error,
 		errorKind: row.error_kind,
 		failures: (row.failures ?? []).map(({ started_at, finished_at, ...failure }) => ({
@@ -163,10 +164,11 @@ export function toJobInfo(row: JobRow): JobInfo {
 	});
 }
 
-// Computes JobRow's error_kind, which jobq.job() does not return.
-export const ERROR_KIND_COLUMN =
-	"CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind";
+// Computes the columns of a JobRow that jobq.job() does not return.
+export const COMPUTED_COLUMNS = `
+	CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind,
+	CASE name WHEN headers ->> 'jobq_tags' THEN jobq._without_tags(result) END AS plain_result`;
 
 // Builds a query that returns each job from a SQL function call as JSON text.
 export const selectJobs = (call: string) =>
-	`SELECT to_json(j)::text AS value FROM (SELECT *, ${ERROR_KIND_COLUMN} FROM ${call}) j`;
+	`SELECT to_json(j)::text AS value FROM (SELECT *, ${COMPUTED_COLUMNS} FROM ${call}) j`;

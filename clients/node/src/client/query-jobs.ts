@@ -12,7 +12,7 @@ import {
 	textParam,
 } from '../db/values';
 import {
-	ERROR_KIND_COLUMN,
+	COMPUTED_COLUMNS,
 	JOB_STATES,
 	toJobInfo,
 	type JobInfo,
@@ -60,7 +60,7 @@ const buildQuery = (direction: 'ASC' | 'DESC') => `WITH matches AS (
 		OFFSET $4::text::bigint LIMIT $5::text::int)
 	SELECT total::text, to_json(j)::text AS job
 	FROM (SELECT count(*) AS total FROM matches) t
-		LEFT JOIN (SELECT j.*, ${ERROR_KIND_COLUMN} FROM page, jobq.job(page.job_id) j) j ON true
+		LEFT JOIN (SELECT j.*, ${COMPUTED_COLUMNS} FROM page, jobq.job(page.job_id) j) j ON true
 	ORDER BY j.enqueued_at ${direction}, j.job_id ${direction}`;
 
 function stateParam(state: unknown, option: string): string {

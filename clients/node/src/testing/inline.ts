@@ -28,7 +28,7 @@ import { takeLog } from '../worker/updates';
 
 const JOB_PARAMS = '$1::text::bigint, $2::text::bigint';
 const CLAIM_SQL = `SELECT jobq._dequeue_any($1::text::text[], 1, '1 hour', 'runAll', NULL, NULL,
-	NULL, NULL, NULL, NULL, NULL, $2::text) AS value`;
+	NULL, NULL, NULL, NULL, NULL, $2::text, 1) AS value`;
 const FAIL_SQL = `SELECT jobq.fail(${JOB_PARAMS}, $3::text, $4::text::interval,
 	retry => $5::text::boolean)::text`;
 const RELEASE_SQL = `SELECT jobq.release(${JOB_PARAMS}, $3::text::interval, $4::text)::text`;
@@ -96,7 +96,7 @@ class InlineRunner implements JobWriter {
 			this.queryValue(CLAIM_SQL, arrayLiteral(queues), this.#definitions.limits);
 		for (let text; (text = await claim());) {
 			const run = new JobRun(json.parse<ClaimResponse>(text)[1], Infinity);
-			const definition = this.#definitions.forJob(run);
+			const definition = run.unreadableReason ? undefined : this.#definitions.forJob(run);
 			if (definition) await this.#run(run, definition);
 			else unhandled.push(run);
 			ran ||= definition !== undefined;

@@ -7,7 +7,7 @@ import { sleep } from '../db/connection';
 import { describeError } from '../db/hints';
 import { errorText, joinTruncated } from '../job/error-text';
 import type { HandlerFunction, Registration } from '../job/handlers';
-import type { AbortReason, RunOutcome } from '../job/job';
+import type { RunOutcome } from '../job/job';
 import { runJobMiddleware } from '../job/middleware';
 import { Snooze, Discard, RetryIn, validateOutcome } from '../job/outcomes';
 import { parsePayload } from '../job/parse';
@@ -27,6 +27,10 @@ import { WITH_PROCESS, NOT_STARTED, type ProcessHandler } from './subprocess/poo
 import { PoolClosedError, runInTransaction } from './transaction';
 
 const LEASE_NOT_RENEWED = 'its lease could not be renewed in time';
+const CUT_SHORT =
+	"the worker's shutdown grace period ended while the job was running, and it has no attempts " +
+	'left. Check whether it took effect before you retry. To prevent this, raise stopAfter, or ' +
+	'allow more attempts';
 const MAX_IMMEDIATE_STARTS = 16; // claims up to this size start their jobs synchronously
 const MAX_SLOT_WAIT_MS = 200; // release prefetched jobs that have not started by then
 const SLOT_REST_MS = 10; // how long a slot stays unused after a pool error
@@ -50,6 +54,7 @@ export class JobRunner {
 	#log;
 	#stuckAfter;
 	#stopWorker;
+	#unreadableNames = new Set<string>(); // names of jobs that we have logged as unreadable
 	#filling = false;
 	#nextPoolLogAt = 0;
 
@@ -70,8 +75,9 @@ export class JobRunner {
 		this.results = results;
 	}
 
+	// Returns undefined if this worker cannot run the job.
 	#findDefinition(run: JobRun): Registration | undefined {
-		return this.#definitions.forJob(run);
+		return run.unreadableReason === null ? this.#definitions.forJob(run) : undefined;
 	}
 
 	// Accepts newly claimed jobs. For a group lease, runs contains only the first job.
@@ -225,6 +231,7 @@ export class JobRunner {
 		const hasTx = Boolean(handler.tx);
 		const invoke = (handle: HandlerFunction) => {
 			this.#checkCanStart(run);
+			run.hasEffects = !hasTx && run.chunk === null;
 			const work = () => {
 				const value = parsePayload(definition, run.payload);
 				if (hasTx) return this.#callInTransaction(run, definition, value);
@@ -398,10 +405,12 @@ export class JobRunner {
 			}
 		} else if (outcome === 'snoozed') this.#reportSnooze(run, value as Snooze);
 		else if (outcome === 'cancelled') this.results.fail(run, 'cancelled');
+		else if (outcome === 'released' && run.unreadableReason) this.#releaseUnhandled(run);
 		else if (outcome === 'released') {
 			const reason = run.presumedLost ? LEASE_NOT_RENEWED : 'the worker has stopped';
 			this.results.release(run, { reason });
 		} else if (run.failures.fatalError) this.#reportFatalError(run);
+		else if (run.abortReason === 'stop') this.#reportCutShort(run);
 		else this.#reportError(run, value);
 		return outcome;
 	}
@@ -418,11 +427,16 @@ export class JobRunner {
 		this.results.fail(run, text, { retry: false });
 	}
 
+	#reportCutShort(run: JobRun): void {
+		this.#logFailure(run, CUT_SHORT, {});
+		this.results.fail(run, CUT_SHORT);
+	}
+
 	#reportError(run: JobRun, error: unknown): void {
 		const isExplicit = error instanceof RetryIn || error instanceof Discard;
 		const text = errorText(error, run.failures.notes);
 		this.#logFailure(run, text, isExplicit ? {} : { err: error });
-		const { backoff } = this.#findDefinition(run)!;
+		const { backoff } = this.#definitions.forJob(run)!;
 		this.results.fail(run, text, planRetry(backoff, run, error, this.#log));
 	}
 
@@ -499,13 +513,14 @@ export class JobRunner {
 		}
 	}
 
-	// Releases a job that we have no handler for. Another worker, perhaps running newer code, may
-	// be able to handle it.
+	// Releases a job that we have no handler for, or cannot read. Another worker, perhaps running
+	// newer code, may be able to handle it.
 	#releaseUnhandled(run: JobRun): void {
 		const name = run.name ?? '';
-		if (!this.unhandledNames.has(name) && this.unhandledNames.size < MAX_UNHANDLED_NAMES) {
-			this.unhandledNames.add(name);
-			const reason = this.#definitions.explainMissing(run);
+		const logged = run.unreadableReason ? this.#unreadableNames : this.unhandledNames;
+		if (!logged.has(name) && logged.size < MAX_UNHANDLED_NAMES) {
+			logged.add(name);
+			const reason = run.unreadableReason ?? this.#definitions.explainMissing(run);
 			this.#log.job('warn', run, `was released for other workers: ${reason}`);
 		}
 		this.results.releaseUnhandled(run);
@@ -586,12 +601,21 @@ export class JobRunner {
 		return new Map(full.map(([slots, all]) => [slots, Math.max(...all)]));
 	}
 
-	abort(reason: AbortReason): void {
-		for (const run of this.running) run.abort(reason);
+	// Aborts the handlers that are still running when the shutdown grace period ends.
+	endGracePeriod(): void {
+		for (const run of this.running) {
+			run.outlastedGracePeriod = run.abortReason === null || run.presumedLost;
+			run.abort('stop');
+		}
 	}
 
-	// Abandons the handlers that are still running, and waits until their jobs have been released.
+	// Abandons the handlers that are still running, and waits until the server has been told.
 	async releaseRunning() {
+		const failing = [...this.running].filter((run) => !run.isOver && run.failsIfStopped);
+		for (const run of failing) {
+			run.end('failed');
+			this.#reportCutShort(run);
+		}
 		const runs = [...this.running].filter((run) => !run.isOver);
 		for (const run of runs) {
 			run.end('released');
@@ -603,5 +627,6 @@ export class JobRunner {
 			);
 		}
 		if (runs.length > 0) await this.results.releaseRunning(runs);
+		await Promise.allSettled(failing.map((run) => this.results.flush(run)));
 	}
 }
