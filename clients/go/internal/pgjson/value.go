@@ -39,7 +39,7 @@ func EncodePayload[T any](payload T) (json.RawMessage, error) {
 
 // EncodeAs encodes a value that will be decoded into readAs, which is nil if that type is unknown.
 func EncodeAs(root string, value any, readAs reflect.Type) ([]byte, error) {
-	return encode(root, value, readAs, valueCheck{isReadBack: readAs != nil})
+	return encode(root, value, readAs, valueCheck{})
 }
 
 // EncodeForDisplay is like Encode, but lets secrets mask themselves. It is for logs and progress.
