@@ -11,7 +11,8 @@ import (
 
 var errWaitInTransaction = errors.New("jobq: a transactional handler cannot wait, because its " +
 	"writes would commit now and again when the job resumes. Use a regular handler, and make the " +
-	"writes in a transactional child job")
+	"writes in a transactional child job. Keep each step that the job has saved, and put the " +
+	"child call inside it, or its write will be repeated")
 
 // jobTransaction is the transaction in which a job's steps and waits are stored. A connection can't
 // be used concurrently, so the statements of parallel steps take turns.
