@@ -31,8 +31,11 @@ from .calls import (
 MAX_PAGE_SIZE = 1000  # jobs per jobq.list_jobs() call
 
 _JOB_ID_PARAM = "CAST({} AS text)::bigint"
-ERROR_KIND_COLUMN = "CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind"
-_SELECT_JOBS_SQL = f"SELECT to_json(j)::text FROM (SELECT *, {ERROR_KIND_COLUMN} FROM {{call}}) j"
+COMPUTED_COLUMNS = (
+    "CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind,"
+    " CASE name WHEN headers ->> 'jobq_tags' THEN jobq._without_tags(result) END AS plain_result"
+)
+_SELECT_JOBS_SQL = f"SELECT to_json(j)::text FROM (SELECT *, {COMPUTED_COLUMNS} FROM {{call}}) j"
 _GET_JOB_SQL = _SELECT_JOBS_SQL.format(call=f"jobq.job({_JOB_ID_PARAM})")
 
 
@@ -147,6 +150,8 @@ def parse_job(rows: Rows) -> JobInfo | None:
 
 def to_job_info(row: dict[str, Any]) -> JobInfo:
     failures = [from_row(Failure, failure) for failure in row["failures"] or ()]
+    if row.get("plain_result") is not None:  # a child job has tagged it for its Node.js parent
+        row["result"] = row["plain_result"]
     return with_checked_result(
         from_row(JobInfo, {**row, "id": row["job_id"], "failures": failures})
     )

@@ -11,7 +11,7 @@ from .._db.drivers import QueryPlan
 from .._db.values import to_sql_param
 from .._literals import JobOrder, JobState
 from .calls import sync_or_async
-from .manage_jobs import ERROR_KIND_COLUMN, MAX_PAGE_SIZE, JobInfo, to_job_info
+from .manage_jobs import COMPUTED_COLUMNS, MAX_PAGE_SIZE, JobInfo, to_job_info
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,7 +36,7 @@ def _build_query(direction: str) -> str:
                 AND (attempt > 0) = ANY ($3::boolean[]))
         SELECT total::text, to_json(j)::text
         FROM (SELECT count(*) AS total FROM matches) t LEFT JOIN (
-            SELECT j.*, {ERROR_KIND_COLUMN}
+            SELECT j.*, {COMPUTED_COLUMNS}
             FROM (SELECT job_id FROM matches ORDER BY enqueued_at {direction}, job_id {direction}
                 OFFSET $4::bigint LIMIT $5::int) page, jobq.job(page.job_id) j) j ON true
         ORDER BY j.enqueued_at {direction}, j.job_id {direction}"""

@@ -23,10 +23,11 @@ MAX_QUEUE_NAMES = 1000  # the server's limit for one claim
 
 # Parameters: queues, max_jobs, worker, wait, max_each, group_batch_each, groups and claim_id. The
 # statement is kept short, because behind a pooler the server parses and plans it on every call.
-CLAIM_SQL = (
-    f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_CLAIM_BYTES}, $6, $8)"
+_CLAIM_PREFIX = (
+    f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_CLAIM_BYTES}, $6, $8"
 )
-CLAIM_WITH_LIMITS_SQL = CLAIM_SQL.removesuffix(")") + ", $9)"  # the handlers' limits, as JSON
+CLAIM_SQL = _CLAIM_PREFIX + ", NULL, 1)"
+CLAIM_WITH_LIMITS_SQL = _CLAIM_PREFIX + ", $9, 1)"  # $9 is the handlers' limits, as JSON
 _WAIT_SQL = "CALL jobq._wait($1, $2, $3, $4, NULL)"
 _FIND_EXTENSION_SQL = "SELECT 1 FROM pg_extension WHERE extname = 'jobq'"
 

@@ -64,7 +64,8 @@ def _check_not_transactional(run: JobRun) -> None:
         run.fail_fatally(
             "a transactional handler cannot wait, because its writes would commit now and again"
             " when the job resumes. Use a regular handler, and make the writes in a transactional"
-            " child job"
+            " child job. Keep each step that the job has saved, and put the child call inside it,"
+            " or its write will be repeated"
         )
 
 

@@ -38,7 +38,7 @@ _HANDLER_ACTIONS = (
 _JOB_PARAMS = "$1::bigint, $2::bigint"
 _CLAIM_SQL = (
     "SELECT jobq._dequeue_any($1::text[], 1, '1 hour', 'run_all',"
-    " NULL, NULL, NULL, NULL, NULL, NULL, NULL, $2)"
+    " NULL, NULL, NULL, NULL, NULL, NULL, NULL, $2, 1)"
 )
 _NEXT_DUE_SQL = "SELECT jobq._next_start($1::text[], $2::timestamptz, $3::timestamptz)::text"
 _OVERDUE_SQL = "SELECT jobq._next_start($1::text[], '-infinity', jobq.clock())::text"

@@ -40,7 +40,8 @@ DURABLE_LIFETIME = 86400.0  # seconds that an unused durable auto_delete queue i
 CLOSE_TIMEOUT = 5.0  # seconds
 # A dry run: claims no jobs, but fails with the same error as a real claim would.
 _PROBE_SQL = (
-    "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL, NULL)"
+    "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL, NULL,"
+    " NULL, 1)"
 )
 
 
