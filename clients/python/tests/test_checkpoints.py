@@ -172,3 +172,37 @@ def test_a_child_may_run_beside_a_loop_that_resumes(db, queue, jobs):
     with working(load, child):
         assert jobs.states() == ["completed"] * 2
     assert jobs.column("result") == [7, 7]
+
+
+def test_perform_gives_its_checkpoint_to_the_first_step_that_asks():
+    @jobq.job(queue="unused")
+    def copy(_, job):
+        return [job.step(table, lambda: job.checkpoint) for table in ("users", "orders")]
+
+    assert copy.perform(None, checkpoint=7) == [7, None]
+
+
+def test_middleware_may_read_the_checkpoint_of_a_job_that_uses_them_in_steps(db, queue, jobs):
+    seen = []
+
+    def watch(job):
+        seen.append(job.checkpoint)
+        try:
+            yield
+        finally:
+            seen.append(job.checkpoint)
+
+    @jobq.job(queue=queue, around_job=[watch])
+    def copy(_, job):
+        def rows():
+            job.save_checkpoint((job.checkpoint or 0) + 1)
+            if job.checkpoint == 1:
+                raise OSError
+            return job.checkpoint
+
+        return job.step("rows", rows)
+
+    copy.enqueue(db, None)
+    with working(copy):
+        assert jobs.states() == ["completed"]
+    assert (jobs.column("result"), seen) == ([2], [None] * 4)

@@ -51,7 +51,7 @@ def test_a_round_is_one_statement_unless_a_write_is_rejected(
     a.buffer_update(['"line"'], cost=2)
     writer.call(a, Action.COMPLETE, "7")
     step = writer.call(b, Action.STEP, 'a "name"', "null")
-    checkpoint = writer.call(c, Action.CHECKPOINT, '"\\u0000"' if is_rejected else "1")
+    checkpoint = writer.call(c, Action.CHECKPOINT, "name", '"\\u0000"' if is_rejected else "1")
     writer.call(c, Action.READ_CLAIMED_JOB)
     with contextlib.closing(writer.connection):
         writer._send_round()

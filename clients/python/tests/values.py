@@ -148,7 +148,8 @@ def definitions(name: str) -> dict[str, Any]:
         return handler
 
     def checkpoint(job: jobq.Job) -> Any:
-        job.step("save", lambda: job.save_checkpoint(value))
+        if not received[job.id]:
+            job.save_checkpoint(value)
         return job.checkpoint
 
     handlers = {

@@ -26,8 +26,8 @@ from .._db.sql_arguments import encode_job_options, non_null_arguments
 from .._db.value_check import Mode, to_jsonb
 from .._job import bulk as _bulk
 from .._job import middleware
-from .._job.actions import CHECKPOINT_STEP
 from .._job.annotations import get_parameters
+from .._job.checkpoint import CHECKPOINT_STEP
 from .._job.custom_parse import PARSE_IS_ASYNC
 from .._job.enqueue_options import (
     ChildOptions,
@@ -539,6 +539,7 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
                 Each satisfies one `job.suspend()` call, and any other wait times out. For a
                 signal without a payload, pass `True`.
             checkpoint: The initial value of `job.checkpoint`, as if an earlier run had saved it.
+                If the handler uses checkpoints in steps, the first step that asks gets it.
             on_checkpoint: Receives each checkpoint that the handler saves.
             attempt: The value of `job.attempt` in the first round. Defaults to 1.
             max_attempts: The value of `job.max_attempts`. Defaults to `attempt`.

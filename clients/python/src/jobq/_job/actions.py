@@ -9,8 +9,6 @@ from typing import Any
 
 from .. import _text
 
-CHECKPOINT_STEP = "jobq.checkpoint"
-
 
 class Action(enum.IntEnum):
     """Operation types, in the order they are sent. The comments list each type's arguments.
@@ -28,7 +26,7 @@ class Action(enum.IntEnum):
     DISCARDED_CHILD = enum.auto()  # the IDs of dead child jobs
     UPDATE = enum.auto()  # log lines as a JSON array, the last line's sequence number, cost
     STEP = enum.auto()  # name, result
-    CHECKPOINT = enum.auto()  # value
+    CHECKPOINT = enum.auto()  # name, value
     COMPLETE = enum.auto()  # result
     SUSPEND = enum.auto()  # name, timeout, run_at, any_of
     AWAIT = enum.auto()  # step name, child jobs, the child jobs' queue
@@ -85,9 +83,8 @@ _ACTION_STATEMENTS = {
         FROM {_unnest_sql(name="text", value="jsonb")}""",
     Action.START_STEP: f"""SELECT n::text, jobq._start_step(job, token, name, starts, max), NULL
         FROM {_unnest_sql(name="text", starts="int", max="int")}""",
-    Action.CHECKPOINT: f"""SELECT n::text,
-        jobq._step(job, token, '{CHECKPOINT_STEP}', value, true), NULL
-        FROM {_unnest_sql(value="jsonb")}""",
+    Action.CHECKPOINT: f"""SELECT n::text, jobq._step(job, token, name, value, true), NULL
+        FROM {_unnest_sql(name="text", value="jsonb")}""",
     # As for AWAIT, the status is null if the children's queue has to be created first.
     Action.SPAWN: f"""SELECT n::text, CASE WHEN NOT jobq._can_create_queue(queue)
             THEN jobq._spawn(job, token, name, jobs) END, NULL

@@ -18,8 +18,8 @@ from .._literals import AbortReason, RunOutcome
 from .._text import Interval, to_json
 from ..errors import Discard, Snooze, StepFailed, raise_if_outcome, unwrap_exception_group
 from . import step_attempts, waits
-from .actions import CHECKPOINT_STEP
 from .backoff import would_retry
+from .checkpoint import CHECKPOINT_STEP
 from .enqueue_options import ChildOptions
 from .error_text import error_text
 from .final_failures import (
@@ -78,9 +78,6 @@ class Job[P = Any]:
     def __init__(self, run: JobRun) -> None:
         self._run = run
         self._names: UsedNames | None = None  # created lazily
-        if run.steps and CHECKPOINT_STEP in run.steps:
-            # This is a copy, so a retried transaction doesn't see the failed one's mutations.
-            run.steps[CHECKPOINT_STEP] = as_stored(run.steps[CHECKPOINT_STEP])
 
     def __repr__(self) -> str:
         return repr(self._run)
@@ -254,17 +251,22 @@ class Job[P = Any]:
 
         It has been through JSON, so a tuple comes back as a list, and keys are sorted as in a
         step's result.
+
+        Each step has its own checkpoint. A job that uses checkpoints both inside and outside steps
+        is marked dead, except that middleware can always read the handler's.
         """
-        value = self._run.saved_steps.get(CHECKPOINT_STEP)
-        self._used_names.on_checkpoint_read(value)
-        return value
+        run = self._run
+        if run.in_middleware and run.scopes.current_step is None:
+            return as_stored(run.saved_steps.get(CHECKPOINT_STEP))
+        return run.checkpoints.current.read()
 
     def save_checkpoint(self, value: object) -> Any:
-        """Overwrites the job's checkpoint, so that its next run can continue from there.
+        """Overwrites the current step's checkpoint, or outside a step the handler's.
 
-        It returns once the value is stored. Await this call in an `async def`. In a transactional
-        handler, the checkpoint commits or rolls back with the transaction. The first checkpoint
-        resets the job's attempt count, as a new step does, but later ones do not.
+        It returns once the value is stored, so that the next run can continue from there. Await
+        this call in an `async def`. In a transactional handler, the checkpoint commits or rolls
+        back with the transaction. A checkpoint's first save resets the job's attempt count, as a
+        new step does, but later saves do not.
 
         Args:
             value: Any JSON value, such as a cursor. A tuple becomes a list, and a string enum a
@@ -283,10 +285,11 @@ class Job[P = Any]:
                 f"{error}. Save plain JSON values, such as str(amount) or time.isoformat(), and"
                 " convert them back when you read job.checkpoint"
             ) from None
+        checkpoint = self._run.checkpoints.current
 
         async def save() -> None:
-            await self._run.store_checkpoint(text)
-            self._used_names.on_checkpoint_saved(text)
+            await self._run.store_checkpoint(checkpoint, text)
+            self._used_names.on_checkpoint_saved()
 
         return self._finish("save_checkpoint", self._run.save_checkpoint, save)
 

@@ -163,16 +163,20 @@ def run_job_middleware(run: JobRun) -> Iterator[None]:
     def is_failure(error: BaseException) -> bool:
         return run.settle(error) in ("failed", "timeout")
 
+    run.in_middleware = True
     entered = _EnteredChain(run.definition.around_job, Job(run), is_failure)
+    run.in_middleware = False
     try:
         yield
     except BaseException as error:
+        run.in_middleware = True
         with run.scopes.outside_handler(), entered:
             if run.outcome != "timeout":
                 raise
             # Report the abort as a timeout, but keep the traceback to show where the handler was.
             message = f"{run.name} timed out"
             raise TimeoutError(message).with_traceback(error.__traceback__) from None
+    run.in_middleware = True
     entered.resume(None)
 
 

@@ -35,7 +35,8 @@ from .._literals import AbortReason, RunOutcome
 from .._log import log
 from .._text import UnreadableJson
 from ..errors import ChildFailed, Discard, RetryIn, ServerError, StepFailed, Suspended, sqlstate
-from .actions import CHECKPOINT_STEP, Action
+from .actions import Action
+from .checkpoint import Checkpoint, Checkpoints
 from .final_failures import FinalFailure, FinalFailures
 from .lifecycle import Lifecycle
 from .outcomes import LEASE_NOT_RENEWED, Fail, NoHandler, Outcome
@@ -187,7 +188,7 @@ class InMemoryWriter:
 
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         if action is Action.CHECKPOINT and self._on_checkpoint is not None:
-            self._on_checkpoint(as_stored(_text.from_json(values[0])))
+            self._on_checkpoint(as_stored(_text.from_json(values[1])))
         future: concurrent.futures.Future[Rows] = concurrent.futures.Future()
         future.set_result([])
         return future
@@ -204,9 +205,6 @@ class JobRun(Lifecycle):
     """One run of a job. Times are on the monotonic clock unless noted."""
 
     __slots__ = (
-        "_cached_checkpoint_number",
-        "_checkpoint_lock",
-        "_checkpoints_sent",
         "_payload",
         "aborted_at",
         "attempt",
@@ -228,6 +226,7 @@ class JobRun(Lifecycle):
         "headers",
         "held_log",
         "id",
+        "in_middleware",
         "lease_duration",
         "lease_expires_at",
         "listed_tasks",
@@ -260,6 +259,7 @@ class JobRun(Lifecycle):
         "tx_error",
         "unreached_wait",
         "updates",
+        "used_checkpoints",
         "waiting_since",
         "worker_task",
         "writer",
@@ -304,9 +304,8 @@ class JobRun(Lifecycle):
         self.token = token
         self.steps: dict[str, Any] | None = None
         self.step_starts: dict[str, int] = {}  # this run's starts of each step with max_attempts
-        self._checkpoint_lock = threading.Lock()
-        self._checkpoints_sent = 0
-        self._cached_checkpoint_number = 0  # which save `steps` holds, counting from 1
+        self.used_checkpoints: Checkpoints | None = None  # created lazily
+        self.in_middleware = False  # the handler has yet to start, or has exited
         self.finished_waits: dict[str, Any] | None = None  # fetched when first needed
         # The wait that woke the job, as the claim describes it, until the handler reaches it.
         self.unreached_wait: str | None = None
@@ -366,6 +365,13 @@ class JobRun(Lifecycle):
         if self.steps is None:
             self.steps = {}
         return self.steps
+
+    @property
+    def checkpoints(self) -> Checkpoints:
+        """`used_checkpoints`, created if necessary."""
+        with _init_lock:
+            self.used_checkpoints = self.used_checkpoints or Checkpoints(self, self.saved_steps)
+            return self.used_checkpoints
 
     @property
     def crash_uses_attempt(self) -> bool:
@@ -562,22 +568,23 @@ class JobRun(Lifecycle):
         await self.save_failures()
         self.raise_if_stopped()
 
-    async def store_checkpoint(self, text: str) -> None:
+    async def store_checkpoint(self, checkpoint: Checkpoint, text: str) -> None:
         """Sends a checkpoint, and then caches it in `steps` unless a later one is already there.
 
         The server stores overlapping saves in the order they were sent, but the tasks or threads
         that sent them can wake up in any order.
         """
         await self.save_failures()
-        with self._checkpoint_lock:
-            self._checkpoints_sent = number = self._checkpoints_sent + 1
-            response = self.call(Action.CHECKPOINT, text)
+        with checkpoint.lock:
+            checkpoint.saves_sent = number = checkpoint.saves_sent + 1
+            response = self.call(Action.CHECKPOINT, checkpoint.name, text)
         rows = await self._receive(response, is_save=True)
-        self.on_saved(CHECKPOINT_STEP)
-        with self._checkpoint_lock:
-            if number > self._cached_checkpoint_number:
-                self._cached_checkpoint_number = number
-                self.saved_steps[CHECKPOINT_STEP] = as_stored(json.loads(text))
+        self.on_saved(checkpoint.name)
+        with checkpoint.lock:
+            if number > checkpoint.latest_save:
+                checkpoint.latest_save = number
+                self.saved_steps[checkpoint.name] = stored = json.loads(text)
+                checkpoint.on_saved(stored)
         if self.abort_if_cancelled(rows):
             self.raise_aborted()
 

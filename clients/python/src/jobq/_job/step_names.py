@@ -6,12 +6,9 @@ step is therefore prefixed with that step's name, as in "round 1/vote".
 
 import json
 import threading
-from typing import Any, NoReturn
 
 from .._checks import check_type
-from .._db.json import as_stored
 from .lifecycle import Lifecycle
-from .step_scopes import Scope, enclosing_scopes
 
 # The server allows 256 bytes, of which the prefixes of a failed child call take 26.
 MAX_NAME_BYTES = 230
@@ -27,9 +24,6 @@ class UsedNames:
         self._wait_numbers: dict[str, int] = {}  # the latest number for each wait name
         self._returned_waits: set[str] = set()  # unnumbered names, since the last checkpoint
         self._waits_before_checkpoint: set[str] = set()
-        self._checkpoint_readers: tuple[Scope | None, ...] = ()  # None is the handler itself
-        self._read_checkpoint: object = None  # the first one that this run has read
-        self._has_advanced = False  # it has saved a different one since
 
     def qualify_name(self, name: str) -> str:
         check_type("the step name", name, str, "a str")
@@ -73,16 +67,7 @@ class UsedNames:
             self._finished_waits.add(numbered_name)
             self._returned_waits.add(name)
 
-    def on_checkpoint_read(self, value: Any) -> None:
-        with _lock:
-            if not self._checkpoint_readers:
-                self._read_checkpoint = as_stored(value)  # a copy, since the handler may change it
-            if (reader := self._run.scopes.current) not in self._checkpoint_readers:
-                self._checkpoint_readers += (reader,)
-
-    def on_checkpoint_saved(self, text: str) -> None:
-        if self._checkpoint_readers and not self._has_advanced:
-            self._has_advanced |= json.loads(text) != self._read_checkpoint
+    def on_checkpoint_saved(self) -> None:
         with _lock:
             self._waits_before_checkpoint |= self._returned_waits
             self._returned_waits.clear()
@@ -100,27 +85,3 @@ class UsedNames:
                 " first signal again: put the cursor in the name, as in"
                 f' job.suspend(f"{label} {{cursor}}", any_of={json.dumps(signals)})'
             )
-
-    @property
-    def has_moved_on(self) -> bool:
-        """Whether the caller has read the checkpoint, and this run has then saved another.
-
-        A step that doesn't enclose the caller may do that, because replays skip that step.
-        """
-        if not self._has_advanced:
-            return False
-        callers = [None, *enclosing_scopes(self._run.scopes.current)]
-        return any(reader in callers for reader in self._checkpoint_readers)
-
-    def check_replayed_wait(self, name: str) -> None:
-        """A loop that has moved on means a new wait, but would get the old one's result again."""
-        if self.has_moved_on:
-            self.refuse_replay(name)
-
-    def refuse_replay(self, name: str) -> NoReturn:
-        self._run.fail_fatally(
-            f'wait "{name}" already finished in an earlier run, and the checkpoint has changed'
-            " since. If this is a new wait, start each round of the loop with it, put the cursor in"
-            " its name and in the steps' names, and name its signal in any_of. If it follows a loop"
-            " that saves checkpoints, put that loop inside a step"
-        )

@@ -104,11 +104,11 @@ async def for_signal(
         used_names.check_wait(full_name, names)
         if run.unreached_wait == 'wait "' + wait + '"':  # an f-string would use an enum's name
             run.unreached_wait = None
-            used_names.check_replayed_wait(full_name)
+            run.checkpoints.check_replayed_wait(full_name)
         if not run.has_finished_waits:
             return None
         if (earlier := (await _load_finished_waits(run))["waits"].get(wait)) is not None:
-            used_names.check_replayed_wait(full_name)
+            run.checkpoints.check_replayed_wait(full_name)
         return as_stored(earlier)
 
     async def send() -> Any:
@@ -193,7 +193,7 @@ class ChildCall:
     def _take_name(self) -> None:
         self._used_names.use(self.name)
         # Decide this now, because a checkpoint loop may run between start() and result().
-        self._is_outdated = self._is_spawned and self._used_names.has_moved_on
+        self._is_outdated = self._is_spawned and self._run.checkpoints.has_moved_on
 
     async def start(self) -> None:
         """Enqueues the children, unless an earlier run has."""
@@ -231,7 +231,7 @@ class ChildCall:
             if not self._is_started:
                 self._take_name()
             if self._is_outdated:
-                self._used_names.refuse_replay(self.name)
+                run.checkpoints.refuse_replay(self.name)
             return await self._find(saved or [])
 
         children = list(map(self._restore, await _wait(run, find, self._run_children)))

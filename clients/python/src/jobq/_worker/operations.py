@@ -7,7 +7,7 @@ from typing import Any
 
 from .. import _text
 from .._db.connection import Connection, Rows
-from .._job.actions import CHECKPOINT_STEP, Action, build_statement
+from .._job.actions import Action, build_statement
 from .._job.run import JobRun
 
 OUTCOME_ACTIONS = frozenset(
@@ -74,10 +74,9 @@ def _encode_write(operation: Operation) -> str:
     if operation.action is Action.UPDATE:
         lines, seq, cost = operation.values
         return f'["log",{job},{lines},{seq}]' if cost is None else f'["set_cost",{job},{cost}]'
-    if operation.action is Action.CHECKPOINT:
-        return f'["_step",{job},"{CHECKPOINT_STEP}",{operation.values[0]},true]'
     name, result = operation.values
-    return f'["_step",{job},{_text.to_json(name)},{result},false]'
+    replace = "true" if operation.action is Action.CHECKPOINT else "false"
+    return f'["_step",{job},{_text.to_json(name)},{result},{replace}]'
 
 
 def _send_compact(

@@ -87,7 +87,7 @@ class JobTransaction:
         """
         run, steps = self._run, self._run.steps
         run.call_in_tx, run.steps = self.call, dict(steps or {})
-        run.final_failures = None  # these may have been rolled back
+        run.final_failures = run.used_checkpoints = None  # these may have been rolled back
         run.is_continuing = False
         run.set_finishing_in_tx(False)
         self._handler_running = True
