@@ -38,6 +38,7 @@ def never(jobs):
     [
         (same, {"due": DAY}, r"\.due has type date, and would come back as str"),
         (same, [[Decimal(1)]], r"\[0\]\[0\] has type Decimal"),
+        (same, (DAY,), r"\[0\] has type date"),
         (same, {7: "a"}, "key of type int"),
         (same, Reminder(due=DAY), "has type Reminder"),
         (float, Decimal("1.5"), "come back as float"),
@@ -70,6 +71,7 @@ def test_payload_that_parse_does_not_restore_is_refused(parse, payload, error):
         (lambda p: {"cents": p.pop("cents") * 100}, {"cents": 1}, {"cents": 1}),
         (lambda p: {int(key): p[key] for key in p}, {7: "a"}, {"7": "a"}),
         (tuple, (1, 2), [1, 2]),
+        (same, {"tags": (1, 2)}, {"tags": [1, 2]}),
     ],
 )
 def test_original_payload_is_stored(db, queue, jobs, parse, payload, stored):

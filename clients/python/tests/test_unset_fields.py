@@ -1,7 +1,9 @@
 """A Pydantic model's unset fields stay unset wherever it is stored."""
 
 import dataclasses
+import json
 import uuid
+import zlib
 from typing import Annotated, Any, Literal
 
 import pydantic
@@ -40,6 +42,19 @@ class Order(pydantic.BaseModel):
 @dataclasses.dataclass
 class Box:
     update: Update
+
+
+class Renamed(pydantic.BaseModel):
+    size: int = 1
+
+    @pydantic.model_serializer
+    def rename(self):
+        return {"SIZE": self.size}
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def restore(cls, data):
+        return {key.lower(): value for key, value in data.items()}
 
 
 Updates = pydantic.RootModel[list[Update]]
@@ -141,3 +156,62 @@ def test_alter_job_refuses_a_model_whose_unset_fields_would_be_set(db):
 
     with pytest.raises(TypeError, match="exclude_unset"):
         jobq.alter_job(db, 1, payload=[Address()])
+
+
+def test_stored_forms_are_a_bit_mask_and_hashed_paths(db, queue):
+    hint = dict[str, Update]
+
+    def handler(payload, job):
+        job.step("load", lambda: payload, returns=hint)
+        job.suspend("never")
+
+    save = define(queue, hint, handler)
+    with db.transaction(force_rollback=True):
+        job_id = save.enqueue(db, {"ada@example.org": ADA})
+        run_all(db, [save])
+        assert list(jobq.get_job(db, job_id).headers["jobq_unset"].values()) == [["0224c3125fa2"]]
+        ((step,),) = db.execute("SELECT result FROM jobq.steps WHERE job_id = %s", [job_id])
+    assert step["ada@example.org"]["jobq_unset"] == 0b1011  # request, name, email, active
+
+
+def test_the_forms_that_rc3_stored_are_read(db, queue):
+    hint, seen = dict[str, Update], []
+
+    def handler(payload, job):
+        seen.extend([payload, job.step("s", dict, returns=hint)])
+
+    save = define(queue, hint, handler)
+    stored = {"name": "Ada", "email": None}
+    header = {"jobq_unset": {f"email:{zlib.crc32(b'null'):x}": ["/ada"]}}
+    with db.transaction(force_rollback=True):
+        sql = "SELECT jobq.enqueue(%s, %s, %s, headers => %s), jobq.test_settle()"
+        db.execute(sql, [queue, json.dumps({"ada": stored}), save.name, json.dumps(header)])
+        db.execute(
+            "SELECT jobq.step(job_id, token, 's', %s), jobq.release(job_id, token)"
+            " FROM jobq.dequeue(%s)",
+            [json.dumps({"ada": {**stored, "jobq_unset": ["email"]}}), queue],
+        )
+        run_all(db, [save])
+    assert [each["ada"].model_fields_set for each in seen] == [{"name"}] * 2
+
+
+def test_a_field_without_a_key_of_its_own_stays_unset_in_a_step():
+    def handler(payload, job):
+        return list(job.step("load", Renamed, returns=Renamed).model_fields_set)
+
+    assert define("q", Any, handler).perform(None) == []
+
+
+def test_an_invalid_default_is_refused_with_the_cure():
+    class Patch(pydantic.BaseModel):
+        name: str = None
+        age: pydantic.PositiveInt = 1
+
+    typed = define("q", Patch, lambda payload: None)
+    parsed = define("q", Any, lambda payload: None, parse=Patch.model_validate)
+    in_step = define("q", Any, lambda _, job: job.step("load", Patch, returns=Patch))
+    for job, payload in (typed, Patch()), (parsed, Patch()), (in_step, None):
+        with pytest.raises((ValueError, RuntimeError), match=r"str \| None = None.*\nname\n"):
+            job.perform(payload)
+    with pytest.raises(ValueError, match=r"^1 validation error"):
+        typed.perform(Patch.model_construct(name="Ada", age=0))

@@ -14,6 +14,7 @@ from .._db.json import as_stored
 from .._db.value_check import Mode, check_strings, member_path, to_jsonb
 from .decimals import DecimalFields, Schema, all_schemas, may_have_fraction
 from .schema_traits import Traits, traits_of
+from .unset_fields import check_defaults
 from .validation_errors import validate_privately
 
 _DUMP_OPTIONS: dict[str, Any] = {"by_alias": True, "round_trip": True, "warnings": False}
@@ -107,6 +108,7 @@ class DeclaredType:
         try:
             restored = self.restore(as_stored(plain))
         except ValueError as error:
+            check_defaults(value, text, name, self.restore, error)
             mismatch: Exception = error
         else:
             if (change := _find_change(value, restored, name, mode)) is None:
