@@ -94,6 +94,9 @@ UNTYPED: dict[str, Any] = {
     "binary": b"\xff",
     "colliding-keys": {1: "a", "1": "b"},
     "tuple-key": {(1, 2): "a"},
+    "type-tag": {"jobq_type": "Buffer", "value": "a"},
+    "type-key": {"jobq_type": "mail"},
+    "unset-key": {"jobq_unset": "a"},
     "str-subclass": Markup("b"),
     "defaultdict": collections.defaultdict(int, a=1),
 }

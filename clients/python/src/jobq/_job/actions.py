@@ -34,7 +34,7 @@ class Action(enum.IntEnum):
     FAIL = enum.auto()  # error, retry_in, retry
     COOL_DOWN = enum.auto()  # queue, group key, delay; must take effect before RELEASE
     RELEASE = enum.auto()  # delay, reason, whether the job could not get its transaction
-    RELEASE_UNHANDLED = enum.auto()  # delay; for a job that has no handler
+    RELEASE_UNHANDLED = enum.auto()  # delay, reason; for a job that the worker cannot run
     READ_JOB = enum.auto()  # fetches the job's state and attempts, which a claim does not return
     RESULT_FITS = enum.auto()  # queue, result
     # A barrier: sends nothing, but waits until earlier operations on the job's lease have been
@@ -123,10 +123,14 @@ _ACTION_STATEMENTS = {
             jobq.release_many(jobs, tokens, delay, reason, no_transaction => no_tx)
                 WITH ORDINALITY r (job_id, status, i)
         WHERE status <> 'ok'""",
-    # The last job's delay applies to the whole batch.
-    Action.RELEASE_UNHANDLED: """SELECT n, status, NULL
-        FROM jobq.release_many($1, $2, ($3::interval[])[cardinality($3::interval[])],
-            no_handler => true) WITH ORDINALITY r (job_id, status, n)
+    # Jobs with the same reason share the longest delay.
+    Action.RELEASE_UNHANDLED: f"""SELECT positions[i]::text, status, NULL
+        FROM (SELECT max(delay) AS delay, reason, array_agg(job) AS jobs,
+                array_agg(token) AS tokens, array_agg(n) AS positions
+            FROM {_unnest_sql(delay="interval", reason="text")}
+            GROUP BY reason ORDER BY min(n)) alike,
+            jobq.release_many(jobs, tokens, delay, reason, no_handler => true)
+                WITH ORDINALITY r (job_id, status, i)
         WHERE status <> 'ok'""",
     Action.READ_CLAIMED_JOB: _READ_JOB_SQL,
     Action.READ_JOB: _READ_JOB_SQL,

@@ -34,6 +34,7 @@ from .lifecycle import run_sync
 from .pending_calls import PendingCall, made_in_step
 from .result_codec import ResultCodec, codec_for
 from .run import BaseDefinition, JobRun, check_definition
+from .saved_value import check_not_reserved
 from .step_names import UsedNames
 
 type _AsyncFunction[T] = Callable[[], Awaitable[T]]
@@ -285,6 +286,7 @@ class Job[P = Any]:
                 f"{error}. Save plain JSON values, such as str(amount) or time.isoformat(), and"
                 " convert them back when you read job.checkpoint"
             ) from None
+        check_not_reserved(text, "checkpoint")
         checkpoint = self._run.checkpoints.current
 
         async def save() -> None:

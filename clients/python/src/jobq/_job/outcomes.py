@@ -16,7 +16,7 @@ class Fail(NamedTuple):
 class Release(NamedTuple):
     delay: str = "0"
     reason: str | None = None
-    unhandled: bool = False  # the worker has no handler for the job; the delay is chosen later
+    unhandled: bool = False  # the worker cannot run the job; the delay is chosen later
     cool_down: tuple[str, str | None] | None = None  # (queue, group key) to cool down for `delay`
     pool_error: str | None = None  # why the job could not get its transaction
 

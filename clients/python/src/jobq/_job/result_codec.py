@@ -11,6 +11,7 @@ from .._db.value_check import Mode, WrongType, to_jsonb
 from . import unset_fields
 from .annotations import is_json_type, namespace_of, resolve, result_type, return_annotation
 from .declared_type import DeclaredType
+from .saved_value import check_not_reserved
 
 MAX_CACHED_CODECS = 1000
 RETURN_NOTHING = "If you don't need the result, return None"
@@ -45,6 +46,7 @@ class ResultCodec:
         `reader` is a value of RETURNS_HEADER. It has declared a type, even if we know of none.
         """
         text = self._serialize(value, is_restored=reader is not None)
+        check_not_reserved(text, "result")
         if reader != RETURNS_MODELS:
             return text
         unset_fields.add_marks(value, stored := json.loads(text))

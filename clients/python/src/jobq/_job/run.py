@@ -258,6 +258,7 @@ class JobRun(Lifecycle):
         "tx_deadline",
         "tx_error",
         "unreached_wait",
+        "unreadable_reason",
         "updates",
         "used_checkpoints",
         "waiting_since",
@@ -309,6 +310,7 @@ class JobRun(Lifecycle):
         self.finished_waits: dict[str, Any] | None = None  # fetched when first needed
         # The wait that woke the job, as the claim describes it, until the handler reaches it.
         self.unreached_wait: str | None = None
+        self.unreadable_reason: str | None = None  # why only a newer library can go on
         self.final_failures: FinalFailures | None = None  # created lazily
         self.retry_plans: tuple[tuple[BaseException, int, Fail], ...] = ()  # see plan_retry()
         # The handler's exception, which a framework adapter saves for its on_finished hook.

@@ -10,6 +10,8 @@ import threading
 from .._checks import check_type
 from .lifecycle import Lifecycle
 
+# The children's IDs are saved as a step with this prefix, so that no other step can read them.
+CHILDREN_PREFIX = "jobq.children:"
 # The server allows 256 bytes, of which the prefixes of a failed child call take 26.
 MAX_NAME_BYTES = 230
 

@@ -25,10 +25,9 @@ from .final_failures import FAILURE_PREFIX, FinalFailure, set_failure
 from .result_codec import RETURNS_HEADER, RETURNS_MODELS
 from .run import BaseDefinition, InMemoryWriter, JobRun
 from .step_attempts import check_outside_limited_step
-from .step_names import UsedNames
+from .step_names import CHILDREN_PREFIX, UsedNames
+from .unreadable import unreadable_child_reason
 
-# The children's IDs are saved as a step with this prefix, so that no other step can read them.
-CHILDREN_PREFIX = "jobq.children:"
 # The errors of one call's children share this space, so that they can be saved.
 MAX_ERRORS_BYTES = 65536
 MIN_ERROR_BYTES = 100
@@ -276,6 +275,10 @@ class ChildCall:
     async def _on_finished(self, children: list[Child], is_saved: bool = False) -> list[Child]:
         """Looks for a discarded child, unless the failure is saved and therefore final anyway."""
         run = self._run
+        if (reason := unreadable_child_reason(children)) is not None:
+            run.unreadable_reason = reason
+            run.abort_from_handler("stop")
+            run.raise_aborted()
         if any(run.unreached_wait == f"job {child.id}" for child in children):
             run.unreached_wait = None
         if not is_saved and (dead := [child.id for child in children if child.state == "dead"]):

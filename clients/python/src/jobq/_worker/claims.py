@@ -26,6 +26,7 @@ from .._db.url import Url
 from .._job.actions import Action
 from .._job.outcomes import RELEASE_UNHANDLED, Release
 from .._job.run import JobRun
+from .._job.unreadable import may_be_unreadable, unreadable_reason
 from .._log_buffer import buffered_log
 from ..errors import ServerError, Stuck
 from .failing_queues import pause_failing_queues
@@ -33,13 +34,12 @@ from .handler_registry import Definitions, HandlerRegistry
 from .limits import WorkerLimits
 from .lost_claims import UNDO_INTERVAL, LostClaims
 from .report import WorkerReporter
-from .results import ResultWriter
+from .results import MAX_UNHANDLED_NAMES, ResultWriter
 from .slots import MAX_SLOT_WAIT, PREFETCH_WINDOW, QueueSlots, SlotManager
 from .wait import Wait
 
 MAX_PREFETCH_BYTES = 4_000_000  # per queue
 MAX_CLAIM_JOBS = 1000
-MAX_UNHANDLED_NAMES = 100  # maximum number of distinct unhandled job names to log
 
 _EXTEND_LEASES_SQL = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
@@ -421,7 +421,8 @@ class Claimer(threading.Thread):
         if response is None:
             self._idle = wait_timeout == CLAIM_WAIT and not wait.interrupted
             return 0
-        runs = self._create_runs(*dequeue.parse_claim(response, self.connection.sent_at))
+        claimed, claimed_at = dequeue.parse_claim(response, self.connection.sent_at)
+        runs = self._create_runs(claimed, claimed_at, may_be_unreadable(response))
         self._slots.add(runs)
         if len(runs) == 1:
             # Release the GIL so that the handler can start before we prepare the next claim.
@@ -472,7 +473,9 @@ class Claimer(threading.Thread):
 
     # Processing claimed jobs
 
-    def _create_runs(self, claimed: list[ClaimRow], claimed_at: float) -> list[JobRun]:
+    def _create_runs(
+        self, claimed: list[ClaimRow], claimed_at: float, check_forms: bool
+    ) -> list[JobRun]:
         """Creates a JobRun for each claimed job, and returns the first run of each lease.
 
         The remaining jobs in a group lease are linked through `next_in_group`.
@@ -521,7 +524,9 @@ class Claimer(threading.Thread):
             if headers is not None or steps is not None:
                 run.set_headers_and_steps(headers, steps)
             definition = self._handlers.for_job(run)
-            if definition is None:
+            if check_forms and (reason := unreadable_reason(run)) is not None:
+                definition, run.report = None, Release(reason=reason, unhandled=True)
+            elif definition is None:
                 run.report = self._release_unhandled(run)
             else:
                 run.definition, run.listed_tasks = definition, self._handlers.listed_tasks

@@ -18,6 +18,7 @@ from .._job.actions import WAIT_ACTIONS, Action, build_statement
 from .._job.backoff import log_invalid_retry_delay
 from .._job.outcomes import Complete, Fail, Outcome
 from .._job.run import JobRun
+from .._job.unreadable import unreadable_reason
 from .._text import Interval
 from ..errors import Discard, sqlstate
 from . import django_orm, runner, updates
@@ -173,7 +174,7 @@ class _InlineRunner:
     def _run_ready(self, queues: list[str], stop_at: str | None) -> bool:
         """Runs all ready jobs, and returns whether any handler ran.
 
-        Jobs that have no handler are delayed until `stop_at`.
+        Jobs that have no handler, or are unreadable, are delayed until `stop_at`.
         """
         # Don't release jobs that have no handler until the end, or we would claim them again.
         unhandled = []
@@ -202,18 +203,22 @@ class _InlineRunner:
             run.group_key, run.flags, run.writer = group_key, flags, self
             run.round, run.unreached_wait = job_round, last_wait
             definition = self._handlers.for_job(run)
-            if definition is None:
+            if definition is None or unreadable_reason(run) is not None:
                 unhandled.append(run)
                 continue
             run.listed_tasks = self._handlers.listed_tasks
             if definition.needs_new_claim is not None and definition.needs_new_claim(run):
                 self._query_value(f"SELECT jobq.release({_JOB_PARAMS})::text", str(run.id), token)
                 continue
-            run.definition, ran = definition, True
+            run.definition = definition
             if self._is_django:
                 django_orm.call_with_shared_connections(functools.partial(self._perform, run))
             else:  # stay in this thread, so that a scoped_session uses the test's transaction
                 contextvars.Context().run(self._perform, run)
+            if run.unreadable_reason is not None and run.outcome == "released":
+                unhandled.append(run)
+            else:
+                ran = True
         for run in unhandled:
             self._query_value(_RELEASE_UNTIL_SQL, str(run.id), run.token, stop_at)
         return ran
@@ -274,7 +279,7 @@ class _InlineRunner:
             )
         elif isinstance(outcome, Fail):
             self._fail(run, outcome)
-        else:
+        elif not outcome.unhandled:  # see _run_ready()
             if outcome.cool_down is not None:
                 self.call(run, Action.COOL_DOWN, *outcome.cool_down, outcome.delay).result()
             sql = f"SELECT jobq.release({_JOB_PARAMS}, $3::interval, $4)::text"

@@ -43,6 +43,7 @@ MAX_UNSENT_OPERATIONS = 10_000  # stop claiming above this many pending and post
 MAX_TRANSIENT_FAILURES = 5
 PROGRESS_LOCK_TIMEOUT = 100  # milliseconds; the handler's transaction may hold the job's lock
 UNHANDLED_SPACING = 0.001  # seconds between retries of unhandled jobs, to avoid a busy loop
+MAX_UNHANDLED_NAMES = 100  # maximum number of distinct unhandled job names to log
 
 _ACTION_BY_OUTCOME: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
 _STEP_ACTIONS = (Action.STEP, Action.START_STEP, Action.CHECKPOINT, Action.SPAWN)
@@ -85,6 +86,7 @@ class ResultWriter(threading.Thread):
         self.connection.is_closing = self._is_abandoned
         # When the job that we most recently released for lack of a handler becomes due again.
         self._unhandled_retry_at = 0.0
+        self._unreadable_names: set[str | None] = set()  # jobs that we have logged as unreadable
         self._still_running: list[JobRun] = []  # jobs whose handlers ignored the shutdown
 
     def _is_abandoned(self) -> bool:
@@ -116,10 +118,20 @@ class ResultWriter(threading.Thread):
         if outcome.unhandled:
             now = time.monotonic()
             due = self._unhandled_retry_at = max(self._unhandled_retry_at, now) + UNHANDLED_SPACING
-            self._add(Operation(Action.RELEASE_UNHANDLED, run, (f"{due - now:.3f} s",)))
+            self._add(
+                Operation(Action.RELEASE_UNHANDLED, run, (f"{due - now:.3f} s", outcome.reason))
+            )
+            if outcome.reason is not None:
+                self._log_unreadable(run, outcome.reason)
         else:
             values = outcome.delay, outcome.reason, outcome.pool_error is not None
             self._add(Operation(Action.RELEASE, run, values))
+
+    def _log_unreadable(self, run: JobRun, reason: str) -> None:
+        logged = self._unreadable_names
+        if run.name not in logged and len(logged) < MAX_UNHANDLED_NAMES:
+            logged.add(run.name)
+            run.log(logging.WARNING, "was released for other workers: %s", reason)
 
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         operation = Operation(action, run, values)

@@ -378,7 +378,7 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
     if outcome == "failed":
         return _failure_outcome(run, error)
     if run.abort_reason == "stop":
-        return Release()
+        return Release(reason=run.unreadable_reason, unhandled=run.unreadable_reason is not None)
     if run.awaiting_tx:
         run.tx_error = error
         return Release(pool_error=format_headline(error))

@@ -32,8 +32,8 @@ from .._job.outcomes import COMMITTED, Complete, NoHandler
 from .._job.result_codec import RETURN_NOTHING
 from .._job.run import JobLookup, JobRun
 from .._worker import django_orm
-from .._worker.claims import MAX_UNHANDLED_NAMES
 from .._worker.job_result import drop_result
+from .._worker.results import MAX_UNHANDLED_NAMES
 from ..errors import Discard, Snooze, raise_if_outcome, unwrap_exception_group
 from . import _stored
 from ._backend import Backend, import_task, task_limits
