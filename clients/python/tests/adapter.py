@@ -172,7 +172,7 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "bad_step":
         await act("step", [value, "a\0b"], job, db)
     elif kind == "catch":
-        with contextlib.suppress(Exception):
+        with contextlib.suppress(Exception, asyncio.CancelledError):
             await act(value[0], value[1], job, db)
     elif kind == "rescue":
         try:
@@ -194,7 +194,7 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "undo":
         try:
             await act(*value[0], job, db)
-        except Exception:
+        except Exception, asyncio.CancelledError:
             await act("catch", value[1], job, db)
             raise
     elif kind == "last_attempt":

@@ -860,3 +860,26 @@ def test_server_warnings_are_logged(db, queue, jobs, caplog):
     (record,) = (record for record in caplog.records if "the server warns" in record.message)
     assert record.levelname == "WARNING"
     assert record.message.startswith(f'the server warns: job {job_id} in queue "{queue}" completed')
+
+
+def test_cancelling_all_tasks_releases_a_job_whose_cleanup_outlasts_the_grace_period(
+    db, queue, jobs
+):
+    started = asyncio.Event()
+
+    @jobq.job(queue=queue, max_attempts=1)
+    async def send(_):
+        started.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.Event().wait()
+
+    async def main():
+        serving = asyncio.create_task(jobq.Worker(jobs=[send], stop_after=0).serve())
+        await started.wait()
+        return serving
+
+    send.enqueue(db, None)
+    asyncio.run(main())
+    assert jobs.column("state || attempt") == ["ready0"]

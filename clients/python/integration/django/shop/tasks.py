@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import functools
+import os
 import pathlib
 import signal
 import threading
@@ -111,6 +112,17 @@ def takes_sigterm():
 async def wait_for_file(path):
     while not pathlib.Path(path).exists():
         await asyncio.sleep(0.02)
+
+
+@task
+def hang():
+    os.write(1, b"hanging\n")
+    threading.Event().wait()
+
+
+@task(atomic=True)
+def atomic_hang():
+    hang.func()
 
 
 @task

@@ -24,14 +24,22 @@ PROGRAM = """if True:
     """
 
 
-class Reload(TransactionTestCase):
+class Reloading(TransactionTestCase):
+    stop_after = 2 * LIMIT
+
     def setUp(self):
         directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.code, self.go, self.log = (directory / name for name in ("manage.py", "go", "log"))
         self.code.write_text(PROGRAM)
         self.running = wait_for_file.enqueue(str(self.go))
         self.worker = subprocess.Popen(
-            [sys.executable, self.code, "jobq_worker", "--reload", f"--stop-after={2 * LIMIT}"],
+            [
+                sys.executable,
+                self.code,
+                "jobq_worker",
+                "--reload",
+                f"--stop-after={self.stop_after}",
+            ],
             env={
                 **os.environ,
                 "SHOP_DATABASE": connection.settings_dict["NAME"],
@@ -65,6 +73,17 @@ class Reload(TransactionTestCase):
         self.assertRaises(ProcessLookupError, os.killpg, self.worker.pid, 0)
         self.assertEqual(reloaded(self.running).status, status)
 
+
+class ReloadWithoutGrace(Reloading):
+    stop_after = 0
+
+    def test_a_task_that_a_code_change_cuts_short_is_released(self):
+        self.change_code()
+        self.until(lambda: self.log.read_text().count("started on queues") == 2)
+        self.assertIn(reloaded(self.running).status, ("READY", "RUNNING"))
+
+
+class Reload(Reloading):
     def test_code_change_restarts_the_worker_after_the_task_finishes(self):
         self.change_code()
         self.go.touch()
@@ -96,4 +115,4 @@ class Reload(TransactionTestCase):
             lambda: self.worker.poll() is not None,
             meanwhile=lambda: self.worker.send_signal(signal.SIGINT),
         )
-        self.assertEqual(reloaded(self.running).status, "READY")
+        self.assertEqual(reloaded(self.running).status, "FAILED")

@@ -51,6 +51,7 @@ class Action(enum.IntEnum):
 
 
 WAIT_ACTIONS = (Action.SUSPEND, Action.AWAIT, Action.CONTINUE_AS_NEW)  # may release the lease
+SAVE_ACTIONS = (Action.STEP, Action.CHECKPOINT, Action.SPAWN, Action.AWAIT)  # store a step
 
 
 def _unnest_sql(**columns: str) -> str:

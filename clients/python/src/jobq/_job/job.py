@@ -176,7 +176,8 @@ class Job[P = Any]:
         - `"lost"`: the lease was lost or could not be renewed, so another worker may have the job.
           If the lease turns out to be valid, returning completes the job, and raising releases it.
         - `"stop"`: the shutdown grace period is over, or a stopping worker has reached a step with
-          `max_attempts`. The job runs again without using an attempt.
+          `max_attempts`. The job runs again without using an attempt, except as `Worker.stop`
+          describes.
         """
         return self._run.abort_reason
 

@@ -122,6 +122,11 @@ class Lifecycle(abc.ABC):
         return self.attempts_used >= self.attempt_limit
 
     @property
+    def fails_if_stopped(self) -> bool:
+        """Whether an abort with "stop" fails the attempt, rather than releasing the job."""
+        return False
+
+    @property
     def presumed_lost(self) -> bool:
         """Whether the local lease timer expired, but the server hasn't confirmed the loss."""
         return self.abort_reason == "lost" and self.state != "ended"
@@ -246,7 +251,7 @@ class Lifecycle(abc.ABC):
         if self.abort_reason == "cancelled":
             return "cancelled"
         if self.abort_reason == "stop":
-            return "released"
+            return "failed" if self.fails_if_stopped else "released"
         is_explicit = isinstance(error, RetryIn | Discard)
         return "released" if self.presumed_lost and not is_explicit else "failed"
 

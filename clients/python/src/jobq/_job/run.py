@@ -35,7 +35,7 @@ from .._literals import AbortReason, RunOutcome
 from .._log import log
 from .._text import UnreadableJson
 from ..errors import ChildFailed, Discard, RetryIn, ServerError, StepFailed, Suspended, sqlstate
-from .actions import Action
+from .actions import SAVE_ACTIONS, Action
 from .checkpoint import Checkpoint, Checkpoints
 from .final_failures import FinalFailure, FinalFailures
 from .lifecycle import Lifecycle
@@ -227,6 +227,8 @@ class JobRun(Lifecycle):
         "held_log",
         "id",
         "in_middleware",
+        "is_abandoned",
+        "is_repeatable",
         "lease_duration",
         "lease_expires_at",
         "listed_tasks",
@@ -237,6 +239,7 @@ class JobRun(Lifecycle):
         "next_in_group",
         "on_tx_state",
         "outcome_rejected",
+        "outlasted_grace_period",
         "payload_text",
         "prefetched_lookup",
         "priority",
@@ -344,6 +347,9 @@ class JobRun(Lifecycle):
         self.awaiting_tx = False  # the handler can't start until it gets its transaction
         self.tx_error: BaseException | None = None  # raised while beginning the transaction
         self.released_early = False
+        self.outlasted_grace_period = False  # and was aborted for that reason
+        self.is_repeatable = False  # this run has sent a step to save, or begun a transaction
+        self.is_abandoned = False  # the worker has failed the job without waiting for its handler
         # Messages to write once the outcome is queued, or None if there is nothing to wait for.
         self.held_log: tuple[Callable[[], None], ...] | None = None
         self.rests_slot = False  # the next job would probably not get its transaction either
@@ -378,6 +384,13 @@ class JobRun(Lifecycle):
     @property
     def crash_uses_attempt(self) -> bool:
         return self.flags & CRASH_USES_ATTEMPT != 0
+
+    @property
+    def fails_if_stopped(self) -> bool:
+        """A job that a crash would mark dead must not silently start over after a deploy either."""
+        if not (self.outlasted_grace_period and self.crash_uses_attempt and self.is_last_attempt):
+            return False
+        return not (self.is_repeatable or self.steps or self.definition.tx or self.chunk)
 
     @property
     def is_child(self) -> bool:
@@ -473,6 +486,7 @@ class JobRun(Lifecycle):
 
     def call(self, action: Action, *values: str | None) -> PendingResponse:
         """Sends an operation for the handler, in its transaction if it has one."""
+        self.is_repeatable |= action in SAVE_ACTIONS
         if self.call_in_tx is not None:
             return self.call_in_tx(action, *values)
         return self.writer.call(self, action, *values)

@@ -111,6 +111,10 @@ class ResultWriter(threading.Thread):
         else:
             self._add(Operation(_ACTION_BY_OUTCOME[type(outcome)], run, outcome))
 
+    def fail(self, run: JobRun, outcome: Fail) -> None:
+        """Queues the job's failure, regardless of `run.report`."""
+        self._add(Operation(Action.FAIL, run, outcome))
+
     def release(self, run: JobRun, outcome: Release) -> None:
         """Queues the job's release, regardless of `run.report`."""
         if outcome.cool_down is not None:

@@ -37,6 +37,11 @@ from .transaction import AlreadyCompleted, JobTransaction
 
 # Errors after which we retry the transaction: serialization failure, deadlock and lock timeout.
 TRANSIENT_SQLSTATES = {"40001", "40P01", "55P03"}
+CUT_SHORT = (
+    "the worker's shutdown grace period ended while the job was running, and it has no attempts"
+    " left. Check whether it took effect before you retry. To prevent this, raise stop_after"
+    " (--stop-after), or allow more attempts"
+)
 _NULL_CONTEXT = contextlib.nullcontext()
 
 
@@ -376,7 +381,7 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
     if outcome == "cancelled":
         return Fail("cancelled")
     if outcome == "failed":
-        return _failure_outcome(run, error)
+        return cut_short(run) if run.abort_reason == "stop" else _failure_outcome(run, error)
     if run.abort_reason == "stop":
         return Release(reason=run.unreadable_reason, unhandled=run.unreadable_reason is not None)
     if run.awaiting_tx:
@@ -385,9 +390,20 @@ def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
     return RELEASE_UNHANDLED if isinstance(error, NoHandler) else LEASE_NOT_RENEWED
 
 
+def cut_short(run: JobRun) -> Fail:
+    """Returns the outcome for a job that the end of the grace period fails."""
+    _log_failure(run, CUT_SHORT, None, None)
+    return Fail(CUT_SHORT)
+
+
 def _failure_outcome(run: JobRun, error: BaseException, text: str | None = None) -> Fail:
     hint = run.failures.error_hint if text is None else None
     text = text or run.definition.format_error(error) or error_text(error, run.failures.notes)
+    _log_failure(run, text, hint, None if isinstance(error, RetryIn | Discard) else error)
+    return plan_retry(run, error, text)
+
+
+def _log_failure(run: JobRun, text: str, hint: str | None, error: BaseException | None) -> None:
     run.log_after_outcome(
         logging.WARNING,
         "failed on attempt %d of %d: %s%s",
@@ -395,6 +411,5 @@ def _failure_outcome(run: JobRun, error: BaseException, text: str | None = None)
         run.attempt + run.attempt_limit - run.attempts_used,
         text.partition("\n")[0],
         "" if hint is None else f". {hint}",
-        exc_info=None if isinstance(error, RetryIn | Discard) else error,
+        exc_info=error,
     )
-    return plan_retry(run, error, text)

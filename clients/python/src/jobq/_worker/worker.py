@@ -359,7 +359,8 @@ class Worker:
         """Starts a graceful shutdown and returns immediately.
 
         The worker stops claiming jobs and gives running handlers a grace period. It then aborts
-        them, and their jobs return to the queue without using an attempt. You can call this from
+        them, and their jobs return to the queue without using an attempt. A job that a crash would
+        mark dead, and that would have to start over, is marked dead instead. You can call this from
         any thread or a signal handler.
 
         If you pass `grace` in several calls, the earliest deadline wins. A repeated call without it
@@ -471,6 +472,10 @@ class Worker:
             self._cancelled = error
             self.stop()
 
+    def _is_reloading(self) -> bool:
+        """Whether the worker is stopping only to load changed code, as it can in development."""
+        return False
+
     def _grace_expired(self, seconds: float = 0) -> bool:
         """Whether the shutdown grace period expired at least `seconds` ago."""
         return (
@@ -486,8 +491,7 @@ class Worker:
         deadline = time.monotonic() + seconds
         while True:
             if self._grace_expired():
-                for run in self._slots.running():
-                    self._slots.abort(run, "stop")
+                self._slots.end_grace_period(may_fail=not self._is_reloading())
             if done() or time.monotonic() >= deadline:
                 return
             await self._wait_deferring_cancel(asyncio.sleep(0.005))
@@ -507,6 +511,10 @@ class Worker:
         await self._wait_until(lambda: not claimer.claiming or overdue())
         await self._wait_until(lambda: only_stuck_jobs_remain() or self._grace_expired())
         await self._wait_until(only_stuck_jobs_remain, ABORT_GRACE)
+        has_running = bool(self._slots.running())
+        hooks = self._slots.fail_abandoned()
+        # The hooks need the results connection, but must not hold up the other jobs' release.
+        await self._wait_until(lambda: not any(hook.is_alive() for hook in hooks), 1)
         running = [run for run in self._slots.running() if not run.is_over]
         results.close(running)
         for run in running:
@@ -518,10 +526,11 @@ class Worker:
         if self._processes is not None:
             self._processes.close()
         # Wait for outcomes to be recorded, or finished jobs would run again.
-        await self._wait_until(lambda: not results.is_alive(), 3 if running else 1)
+        await self._wait_until(lambda: not results.is_alive(), 3 if has_running else 1)
         await self._wait_until(lambda: not results.is_alive() or overdue())
         await self._wait_until(lambda: claimer.lost_claims.is_empty() or overdue())
         results.abandon()
+        await self._wait_until(lambda: not any(hook.is_alive() for hook in hooks), ABORT_GRACE)
         claimer.close()
         self._slots.close_threads()
         await self._wait_until(lambda: not claimer.is_alive(), FINAL_REPORT_TIMEOUT)

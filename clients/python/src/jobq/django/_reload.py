@@ -46,6 +46,9 @@ class ReloadingWorker(Worker):
         self._exit_requested = True
         super().stop(grace)
 
+    def _is_reloading(self) -> bool:
+        return self._code_changed and not self._exit_requested
+
     def run(self) -> None:
         command = autoreload.get_child_arguments()
         threading.Thread(target=self._watch_code, name="jobq reloader", daemon=True).start()
@@ -53,7 +56,7 @@ class ReloadingWorker(Worker):
             super().run()
         finally:  # restart even if a task is stuck
             sys.stdout.flush()
-            if self._code_changed and not self._exit_requested:
+            if self._is_reloading():
                 os.execv(command[0], command)
 
     def _watch_code(self) -> None:

@@ -174,9 +174,10 @@ class _HandlerServer:
                 run.definition, run.writer = self._definitions[key], self
                 run.on_tx_state = self._send_tx_state
                 self._runs.put(run)
-            case ("abort", reason, outcome) if (
+            case ("abort", reason, outcome, outlasted) if (
                 aborted := self._current_run
             ) and not aborted.abort_reason:
+                aborted.outlasted_grace_period = outlasted
                 if reason == "lost" and outcome is None:
                     Lifecycle.presume_lost(aborted)  # the worker has logged it
                 else:

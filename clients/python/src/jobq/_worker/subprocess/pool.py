@@ -25,7 +25,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ..._db.connection import Rows
-from ..._job.actions import WAIT_ACTIONS
+from ..._job.actions import SAVE_ACTIONS, WAIT_ACTIONS
 from ..._job.outcomes import COMMITTED, NOT_STARTED, Outcome
 from ..._job.run import JobRun
 from ..handler_registry import Definitions
@@ -116,7 +116,7 @@ class _HandlerProcess:
         kill_at, knows_of_stop = None, False
         while True:
             if run.abort_reason is not None and kill_at is None:
-                self.send("abort", run.abort_reason, run.outcome)
+                self.send("abort", run.abort_reason, run.outcome, run.outlasted_grace_period)
                 kill_at = time.monotonic() + KILL_GRACE
             if kill_at is not None and time.monotonic() > kill_at:
                 run.log(
@@ -132,6 +132,7 @@ class _HandlerProcess:
             match message:
                 case ("call", call_id, job, action, values) if job == (run.id, run.token):
                     run.may_suspend = action in WAIT_ACTIONS  # no other call overlaps a wait
+                    run.is_repeatable |= action in SAVE_ACTIONS
                     call = run.writer.call(run, action, *values)
                     call.add_done_callback(functools.partial(self.send_response, call_id))
                 case ("call", call_id, *_):  # from a thread that has outlived an earlier job
@@ -139,6 +140,7 @@ class _HandlerProcess:
                 case ("update", lines, cost, progress):
                     run.buffer_update(lines, cost, progress)
                 case ("tx_state", awaiting, finishing):
+                    run.is_repeatable = True  # only the child knows that a Django task is atomic
                     run.set_awaiting_tx(awaiting)
                     run.set_finishing_in_tx(finishing)
                 case ("lease_lost",):
