@@ -66,7 +66,7 @@ func ListJobsPage(
 			a.add("start_after", "text", cursor)
 		}
 		var rows []struct {
-			JobInfo
+			jobRow
 			Next string
 		}
 		call, values := a.toSQL()
@@ -79,8 +79,7 @@ func ListJobsPage(
 		for _, row := range rows {
 			cursor = row.Next
 			if row.ID != 0 {
-				row.splitResult()
-				jobs = append(jobs, &row.JobInfo)
+				jobs = append(jobs, row.info())
 			}
 		}
 		if cursor == "" || len(jobs) >= size {

@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -89,12 +90,22 @@ func (j *JobInfo) Ended() bool {
 		j.State == StateCancelled || j.State == StateExpired
 }
 
-func (j *JobInfo) splitResult() { j.Result, j.ResultDropped = splitResult(j.ID, j.Result) }
+// jobRow is a row of jobRowsSQL.
+type jobRow struct {
+	JobInfo
+	PlainResult *json.RawMessage `json:"plain_result"` // set if a Node.js child may have used tags
+}
+
+func (r *jobRow) info() *JobInfo {
+	r.Result, r.ResultDropped = splitResult(r.ID, *cmp.Or(r.PlainResult, &r.Result))
+	return &r.JobInfo
+}
 
 // jobRowsSQL takes a call to a SQL function that returns jobs, and builds a FROM item from it. The
-// item is aliased j and has JobInfo's columns.
+// item is aliased j and has jobRow's columns.
 func jobRowsSQL(call string) string {
-	return `(SELECT *, CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind
+	return `(SELECT *, CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind,
+		CASE name WHEN headers ->> 'jobq_tags' THEN jobq._without_tags(result) END AS plain_result
 		FROM ` + call + ") j"
 }
 
@@ -115,17 +126,16 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	if err := checkJobIDs(id); err != nil {
 		return nil, err
 	}
-	job := &JobInfo{}
+	row := &jobRow{}
 	query := "SELECT to_json(j)::text FROM " + jobRowsSQL("jobq.job($1)")
-	err := db.QueryRow(ctx, query, id).Scan(jsonScanner{job})
+	err := db.QueryRow(ctx, query, id).Scan(jsonScanner{row})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, ErrNotFound
 	}
 	if err != nil {
 		return nil, errtext.WithHint(err)
 	}
-	job.splitResult()
-	return job, nil
+	return row.info(), nil
 }
 
 // FindJob looks up a waiting, active or dead job by its unique key. If there is none, it finds the

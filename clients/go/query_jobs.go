@@ -92,12 +92,14 @@ func QueryJobs(ctx context.Context, db DB, query JobQuery) (page JobQueryResult,
 	if query.CountOnly {
 		limit = 0
 	}
+	var rows []*jobRow
 	err = db.QueryRow(ctx, fmt.Sprintf(jobQuerySQL, direction),
 		textArray(query.Queues), textArray(states), attempted,
 		strconv.Itoa(query.Offset), strconv.Itoa(limit),
-	).Scan(&page.Total, jsonScanner{&page.Jobs})
-	for _, job := range page.Jobs {
-		job.splitResult()
+	).Scan(&page.Total, jsonScanner{&rows})
+	page.Jobs = make([]*JobInfo, len(rows))
+	for i, row := range rows {
+		page.Jobs[i] = row.info()
 	}
 	return page, errtext.WithHint(err)
 }
