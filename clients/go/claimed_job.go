@@ -11,7 +11,7 @@ import (
 // jobRun is the worker's private state for a claimed job. Handlers and middleware see only its Job.
 type jobRun struct {
 	Job
-	handler   *handler // nil if there is none
+	handler   *handler // nil if there is none, or the job is unreadable
 	writer    jobWriter
 	retryPlan retryPlan // set once the handler has failed
 
@@ -36,6 +36,8 @@ type jobRun struct {
 	startedInTx       bool // a transactional handler got its transaction, and was called
 	missedByHeartbeat bool // a heartbeat found the lease gone while the job was leaving it
 
+	unreadableReason string // why only a newer library can run the job, or ""
+
 	timeoutSource uint8 // flagHandlerTimeout, flagQueueTimeout, or 0 for the job's own
 
 	claimedAt      time.Time
@@ -54,6 +56,14 @@ type jobRun struct {
 // attach connects a claimed job to the worker, or to RunAllIn. mu is that of the writer.
 func (j *jobRun) attach(writer jobWriter, mu *sync.Mutex, logger Logger) {
 	j.store, j.writer, j.mu, j.logger = serverStore{j}, writer, mu, logger
+}
+
+// findHandler sets the job's handler, and reports whether this worker can run the job.
+func (j *jobRun) findHandler(handlers handlerRegistry) bool {
+	if j.unreadableReason == "" {
+		j.handler = handlers.forJob(&j.Job)
+	}
+	return j.handler != nil
 }
 
 // holdsLease reports whether the job needs its lease, to run or to record its outcome. The caller

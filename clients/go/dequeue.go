@@ -32,7 +32,7 @@ func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, e
 func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*jobRun, err error) {
 	// Keep this statement short: behind a pooler, it is parsed and planned on every call.
 	err = c.conn.Query(wait,
-		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8, $9, $10)",
+		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8, $9, $10, 1)",
 		[]dbconn.Param{
 			r.names(), dbconn.Text(strconv.Itoa(r.maxJobs)), dbconn.Text(c.name),
 			dbconn.Text(formatInterval(wait)), c.groups,
@@ -125,6 +125,7 @@ func (j *jobRun) parse(line []byte, previous *jobRun) (hasTimeout bool) {
 		unreached := wait // so that only these jobs allocate
 		j.unreachedWait.Store(&unreached)
 	}
+	j.unreadableReason = j.findUnreadable()
 	return remaining != nil
 }
 

@@ -447,7 +447,7 @@ func ExampleJob_SaveCheckpoint() {
 	crawl := jobq.Define[int]("crawl", "imports")
 	worker := jobq.NewWorker("", jobq.Queues{"imports": 1})
 	jobq.Handle(worker, crawl, func(ctx context.Context, pages int, job *jobq.Job) (any, error) {
-		done, _, err := jobq.Checkpoint[int](job)
+		done, _, err := jobq.Checkpoint[int](ctx, job)
 		for page := done + 1; page <= pages && err == nil; page++ {
 			fmt.Println("importing page", page)
 			err = job.SaveCheckpoint(ctx, page)

@@ -30,6 +30,7 @@ func Handle[T any](w *Worker, definition Definition[T],
 	fn func(ctx context.Context, payload T, job *Job) (any, error)) {
 	panicIfNil(definition.name, "handler", fn)
 	register(w, definition, func(ctx context.Context, payload T, job *Job, _ jobHost) (any, error) {
+		job.hasEffects.Store(true)
 		return job.callHandler(ctx, func() (any, error) { return fn(ctx, payload, job) })
 	})
 }

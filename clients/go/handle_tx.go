@@ -85,10 +85,10 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 	pool := w.pools.register(source, definition.queue)
 	runOnce := func(ctx context.Context, payload T, job *Job, host jobHost) (value any, err error) {
 		var outcome, committed RunOutcome
-		outer, checkpointBefore := job.tx.Load(), job.checkpoint.Load()
+		outer, checkpointsBefore := job.tx.Load(), job.savedCheckpoints.Load()
 		defer func() {
 			if committed == "" {
-				job.checkpoint.Store(checkpointBefore)
+				job.savedCheckpoints.Store(checkpointsBefore)
 			}
 			host.leaveTransaction(committed, outer)
 		}()

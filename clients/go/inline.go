@@ -81,15 +81,17 @@ func (in *inlineRunner) queryValue(query string, args ...any) string {
 	return *value
 }
 
-// runReady runs all ready jobs, and reports whether any handler ran. Jobs with no handler are
-// delayed until stopAt.
+// runReady runs all ready jobs, and reports whether any handler ran. Jobs that have no handler or
+// are unreadable are delayed until stopAt.
 func (in *inlineRunner) runReady(queues, stopAt string) (ran bool) {
 	var unhandled []*jobRun // held until the loop ends, so that we don't claim them again
 	for job := in.claim(queues); job != nil; job = in.claim(queues) {
-		if job.handler = in.handlers.forJob(&job.Job); job.handler == nil {
+		if job.findHandler(in.handlers) {
+			in.run(job)
+		}
+		if job.handler == nil || job.stoppedAsUnreadable() {
 			unhandled = append(unhandled, job)
 		} else {
-			in.run(job)
 			ran = true
 		}
 	}
@@ -104,7 +106,7 @@ func (in *inlineRunner) runReady(queues, stopAt string) (ran bool) {
 func (in *inlineRunner) claim(queues string) *jobRun {
 	text := in.queryValue(`SELECT jobq._dequeue_any(
 		ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)), 1, '1 hour', 'RunAll',
-		NULL, NULL, NULL, NULL, NULL, NULL, NULL, nullif($2::text, ''))`, queues, in.limits)
+		NULL, NULL, NULL, NULL, NULL, NULL, NULL, nullif($2::text, ''), 1)`, queues, in.limits)
 	_, line, found := strings.Cut(strings.TrimSuffix(text, "]]"), ",\n[")
 	if !found {
 		return nil
@@ -149,7 +151,7 @@ func (in *inlineRunner) run(job *jobRun) {
 	}
 	requested, isExplicit := asOutcome(err)
 	switch {
-	case finished || err == nil:
+	case finished || err == nil || job.stoppedAsUnreadable():
 	case requested.kind == RunSnoozed:
 		if o := job.coolDownOperation(requested); o != nil {
 			in.queryValue("SELECT jobq.cool_down($1, least($2::text::interval, '1 day'), $3)::text",

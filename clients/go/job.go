@@ -46,8 +46,8 @@ type Job struct {
 
 	unreachedWait atomic.Pointer[string] // the wait that woke the job, until the handler reaches it
 
-	checkpoint   atomic.Pointer[[]byte] // latest checkpoint saved in this run, or nil
-	checkpointMu sync.Mutex             // serializes SaveCheckpoint calls
+	savedCheckpoints atomic.Pointer[savedCheckpoints] // nil until this run saves one
+	checkpointMu     sync.Mutex                       // serializes SaveCheckpoint calls
 
 	refusals          atomic.Int64 // see guard
 	warnedAboutReport atomic.Bool  // see encodeReport

@@ -55,6 +55,9 @@ func (j *Job) encodeResult(log Logger, value any) (text []byte, err error) {
 	} else {
 		text, err = pgjson.Encode("result", value)
 	}
+	if err == nil && j.isChild {
+		err = pgjson.CheckUntagged("result", text)
+	}
 	if err == nil {
 		return text, nil
 	}

@@ -18,6 +18,8 @@ type jobStore interface {
 	// findChildren returns nil unless all of the children that were spawned in this step have
 	// finished. Those in failed count as finished even if they have been retried.
 	findChildren(step string, failed []failedChild) ([]Child, error)
+	// hasStepCheckpoint reports whether an earlier run has saved a checkpoint inside a step.
+	hasStepCheckpoint() bool
 	// findDiscarded returns the ID of one of these dead children that was discarded, or "".
 	findDiscarded(ids []int64) (string, error)
 
@@ -31,7 +33,7 @@ type jobStore interface {
 	// to happen. It returns startOK, startLast or startNone, unless it aborts the run.
 	startStep(tx *jobTransaction, name string, starts, maxAttempts int) (status string, err error)
 	saveStep(tx *jobTransaction, name string, value []byte) error
-	saveCheckpoint(tx *jobTransaction, value []byte) (isCancelled bool, err error)
+	saveCheckpoint(tx *jobTransaction, name string, value []byte) (isCancelled bool, err error)
 
 	checkCanWait() error
 	onConcurrentWaits()

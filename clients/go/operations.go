@@ -40,7 +40,7 @@ const (
 	actionFail
 	actionCoolDown
 	actionRelease
-	actionReleaseUnhandled // releases a job that this worker has no handler for
+	actionReleaseUnhandled // releases a job that this worker has no handler for, or cannot read
 	actionFlush            // a barrier that replies once all earlier operations have been sent
 	actionHandOver         // like actionFlush, but does not wait for postponed operations
 	actionNone             // never sent
@@ -179,11 +179,14 @@ var actionStatements = [...]struct {
 				no_transaction => no_tx::boolean) WITH ORDINALITY r(job_id, status, i)
 		WHERE status <> 'ok'`,
 		[]columnEncoder{textColumn, delayColumn, noTransactionColumn}},
-	actionReleaseUnhandled: {`SELECT n, status, NULL
-		FROM jobq.release_many($1, $2, ($3::text[])[1]::interval, no_handler => true)
-			WITH ORDINALITY r(j, status, n)
+	actionReleaseUnhandled: {`SELECT positions[i], status, NULL
+		FROM (SELECT why, d, array_agg(j) AS jobs, array_agg(t) AS tokens, array_agg(n) AS positions
+			FROM ` + unnestSQL("why", "d") + `
+			GROUP BY why, d ORDER BY min(n)) alike,
+			jobq.release_many(jobs, tokens, d::interval, why, no_handler => true)
+				WITH ORDINALITY r(job_id, status, i)
 		WHERE status <> 'ok'`,
-		[]columnEncoder{delayColumn}},
+		[]columnEncoder{textColumn, delayColumn}},
 	actionStartStep: {`SELECT n, jobq._start_step(j, t, name, starts::int, max_attempts::int), NULL
 		FROM ` + unnestSQL("name", "starts", "max_attempts"),
 		[]columnEncoder{textColumn, seqColumn, valueColumn}},

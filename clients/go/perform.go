@@ -36,17 +36,21 @@ type Signals map[string]any
 func (s Signals) applyPerform(p *performConfig) { p.signals = append(p.signals, s) }
 
 // InitialCheckpoint starts the handler with this [Checkpoint], as if an earlier run had saved it.
-// The default is none.
+// If the handler uses checkpoints in steps, the first step to ask gets it. The default is none.
 func InitialCheckpoint(value any) PerformOption {
-	save := func(job *Job) error { return job.SaveCheckpoint(job.ctx, value) }
+	save := func(job *Job) error {
+		text, err := encodeCheckpoint(value)
+		job.onCheckpointSaved(checkpointStep, text)
+		return err
+	}
 	return performOption(func(p *performConfig) { p.beforeHooks = append(p.beforeHooks, save) })
 }
 
-// LastCheckpoint stores the job's final [Checkpoint] in target, even if the handler fails. If there
-// is none, it stores the zero value.
+// LastCheckpoint stores the checkpoint that the handler or any step saved last in target, even if the
+// handler fails. If there is none, it stores the zero value.
 func LastCheckpoint[T any](target *T) PerformOption {
 	read := func(job *Job) (err error) {
-		*target, _, err = Checkpoint[T](job)
+		*target, _, err = decodeCheckpoint[T](job.saved().latest)
 		return err
 	}
 	return performOption(func(p *performConfig) { p.afterHooks = append(p.afterHooks, read) })

@@ -16,7 +16,7 @@ import (
 func TestPerformRunsRounds(t *testing.T) {
 	plain, inTx := jobq.Define[[]string]("plain", "q"), jobq.Define[[]string]("tx", "q")
 	collect := func(ctx context.Context, seen []string, job *jobq.Job) (any, error) {
-		_, hasCheckpoint, _ := jobq.Checkpoint[int](job)
+		_, hasCheckpoint, _ := jobq.Checkpoint[int](ctx, job)
 		equal(t, "has a checkpoint", hasCheckpoint, job.Round == 1)
 		if len(seen) == 2 {
 			return seen, nil

@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -15,6 +16,10 @@ const (
 	slotRest          = 10 * time.Millisecond // how long a slot stays unused after a pool error
 	poolLogInterval   = time.Second           // explain_job shows the errors that we don't log
 )
+
+const cutShort = "the worker's shutdown grace period ended while the job was running, and it has " +
+	"no attempts left. Check whether it took effect before you retry. To prevent this, raise " +
+	"StopAfter (--stop-after in jobq-run), or allow more attempts"
 
 // jobRunner runs the handlers for claimed jobs, within each queue's concurrency limit, and passes
 // their outcomes to the resultWriter.
@@ -32,14 +37,15 @@ type jobRunner struct {
 
 	stopsWithoutTransaction bool // stop the worker if a job cannot get its transaction
 
-	handlers       handlerRegistry
-	bulkHandlers   map[*handler]*bulkHandler
-	unhandledNames map[string]bool // job names that have no handler
-	stuckQueues    []*queueSlots   // queues whose slots are all stuck
-	nextPoolLogAt  time.Time
-	heldLog        []func()         // see slotLog
-	busySlots      sync.WaitGroup   // slots in use
-	idleGoroutines chan *queueSlots // idle goroutines wait here for a slot
+	handlers        handlerRegistry
+	bulkHandlers    map[*handler]*bulkHandler
+	unhandledNames  map[string]bool // job names that have no handler
+	unreadableNames map[string]bool // names of jobs that we have logged as unreadable
+	stuckQueues     []*queueSlots   // queues whose slots are all stuck
+	nextPoolLogAt   time.Time
+	heldLog         []func()         // see slotLog
+	busySlots       sync.WaitGroup   // slots in use
+	idleGoroutines  chan *queueSlots // idle goroutines wait here for a slot
 }
 
 // accept starts tracking newly claimed jobs, and queues them to run. The caller must hold mu.
@@ -55,7 +61,7 @@ func (r *jobRunner) accept(jobs []*jobRun) {
 		size := len(job.payload) + len(job.headers) + len(job.steps)
 		job.slots.meanJobSize = max(size, job.slots.meanJobSize+(size-job.slots.meanJobSize)/16)
 		job.slots.crashUsesAttempt = job.crashUsesAttempt
-		if job.handler = r.handlers.forJob(&job.Job); job.handler != nil {
+		if job.findHandler(r.handlers) {
 			r.limits.countJob(job)
 		}
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
@@ -251,17 +257,17 @@ func (r *jobRunner) prepareOutcome(job *jobRun, result []byte, err error) {
 	case job.outcome == RunTimeout:
 		op.text = job.timeoutMessage()
 		r.logFailure(job, "err", context.DeadlineExceeded)
+	case job.stoppedAsUnreadable():
+		r.prepareUnhandled(job)
 	case job.outcome == RunReleased:
 		if op.action = actionRelease; job.presumedLost {
 			op.text = leaseNotRenewed
 		}
 	case err == errNotStarted:
-		op.action = actionReleaseUnhandled
-		if !r.unhandledNames[job.Name] && len(r.unhandledNames) < maxUnhandledNames {
-			r.unhandledNames[job.Name] = true
-			job.log(r.log.Warn,
-				"was released for other workers: "+r.handlers.describeMissing(&job.Job))
-		}
+		r.prepareUnhandled(job)
+	case job.abortReason == AbortStop: // see failsIfStopped
+		op.text = cutShort
+		r.logFailure(job)
 	default:
 		op.text = job.failureText(err)
 		op.delay, op.final = job.retryPlan.delay, job.retryPlan.noRetry
@@ -269,6 +275,44 @@ func (r *jobRunner) prepareOutcome(job *jobRun, result []byte, err error) {
 			r.logFailure(job)
 		} else {
 			r.logFailure(job, "err", err)
+		}
+	}
+}
+
+// prepareUnhandled is prepareOutcome for a job that this worker has no handler for, or cannot read.
+// Another worker, perhaps running newer code, may be able to run it.
+func (r *jobRunner) prepareUnhandled(job *jobRun) {
+	job.outcomeOp.action, job.outcomeOp.text = actionReleaseUnhandled, job.unreadableReason
+	logged := r.unhandledNames
+	if job.unreadableReason != "" {
+		logged = r.unreadableNames
+	}
+	if !logged[job.Name] && len(logged) < maxUnhandledNames {
+		logged[job.Name] = true
+		reason := cmp.Or(job.unreadableReason, r.handlers.describeMissing(&job.Job))
+		job.log(r.log.Warn, "was released for other workers: "+reason)
+	}
+}
+
+// endGracePeriod aborts the handlers that are still running. The caller must hold mu.
+func (r *jobRunner) endGracePeriod() {
+	for job := range r.leases.all() {
+		job.mustNotRestart = job.canAbort() &&
+			job.crashUsesAttempt && job.IsLastAttempt() && job.steps == nil
+		job.abort(AbortStop)
+	}
+}
+
+// failRunning fails the jobs whose handlers have ignored the end of the grace period, and that must
+// not be released. The caller must hold mu.
+func (r *jobRunner) failRunning() {
+	for job := range r.leases.all() {
+		if job.running && !job.isOver() && job.failsIfStopped() {
+			job.end(RunFailed)
+			job.log(r.log.Error, "did not stop before shutdown: "+cutShort)
+			r.results.sendUpdates(job, true)
+			// Don't use outcomeOp, which finish resets if the handler returns after all.
+			r.results.add(&operation{job: job, action: actionFail, text: cutShort})
 		}
 	}
 }

@@ -30,7 +30,7 @@ func (s serverStore) findChildren(step string, failed []failedChild) (children [
 		child.ID = id
 		children = append(children, child)
 	}
-	return children, nil
+	return children, s.checkReadable(children)
 }
 
 func (s serverStore) findDiscarded(ids []int64) (string, error) {
@@ -102,7 +102,7 @@ func (s serverStore) spawnAndAwait(
 	if err == nil && resp.status != "" {
 		err = json.Unmarshal(resp.value, &children)
 	}
-	return children, err
+	return children, cmp.Or(err, s.checkReadable(children))
 }
 
 // spawn sends a request that enqueues child jobs. If their queue does not exist and the role may

@@ -18,11 +18,23 @@ import (
 // interface without an allocation.
 type serverStore struct{ run *jobRun }
 
-func (s serverStore) findStep(name string) (result json.RawMessage, found bool) {
-	j := s.run
+func (j *jobRun) earlierSteps() map[string]json.RawMessage {
 	j.parseOnce.Do(func() { _ = json.Unmarshal(j.steps, &j.storedSteps) })
-	result, found = j.storedSteps[name]
+	return j.storedSteps
+}
+
+func (s serverStore) findStep(name string) (result json.RawMessage, found bool) {
+	result, found = s.run.earlierSteps()[name]
 	return result, found
+}
+
+func (s serverStore) hasStepCheckpoint() bool {
+	for name := range s.run.earlierSteps() {
+		if isStepCheckpoint(name) {
+			return true
+		}
+	}
+	return false
 }
 
 func (s serverStore) findWait(name string) (result waitResult, found bool, err error) {
@@ -150,12 +162,11 @@ func (s serverStore) saveStep(tx *jobTransaction, name string, value []byte) err
 	return err
 }
 
-func (s serverStore) saveCheckpoint(tx *jobTransaction, value []byte) (bool, error) {
-	resp, err := s.execute(tx,
-		&operation{action: actionCheckpoint, text: checkpointStep, value: value},
-		"SELECT jobq._step($1, $2, $3, $4::text::jsonb, true), NULL", checkpointStep, string(value))
+func (s serverStore) saveCheckpoint(tx *jobTransaction, name string, value []byte) (bool, error) {
+	resp, err := s.execute(tx, &operation{action: actionCheckpoint, text: name, value: value},
+		"SELECT jobq._step($1, $2, $3, $4::text::jsonb, true), NULL", name, string(value))
 	if err == nil {
-		s.onSaved(tx, checkpointStep)
+		s.onSaved(tx, name)
 	}
 	return resp.status == statusCancel, err
 }
@@ -163,6 +174,7 @@ func (s serverStore) saveCheckpoint(tx *jobTransaction, value []byte) (bool, err
 // onSaved restores the job's attempts, as the server does when it saves a step under a new name,
 // unless a failure would roll that step back.
 func (s serverStore) onSaved(tx *jobTransaction, name string) {
+	s.run.hasSavedStep.Store(true)
 	if _, isOld := s.findStep(name); !isOld && (tx == nil || !tx.isHandlers) {
 		s.run.attemptsUsed.Store(1)
 	}

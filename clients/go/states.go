@@ -107,7 +107,8 @@ const (
 	// The lease was lost or could not be renewed, so another worker may have the job. If the lease
 	// turns out to be valid, a result completes the job, and an error releases it.
 	AbortLost AbortReason = "lost"
-	// The shutdown grace period is over. The job runs again without using an attempt.
+	// The shutdown grace period is over. Except as described for Worker.Stop, the job runs again
+	// without using an attempt.
 	AbortStop AbortReason = "stop"
 )
 

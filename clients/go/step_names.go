@@ -24,9 +24,7 @@ type usedNames struct {
 
 	checkpoints atomic.Int64 // how many this run has saved
 
-	// Protected by the job's checkpointMu.
-	readers         []*stepScope // the callingSteps that have read an earlier run's checkpoint
-	checkpointMoved bool         // a different one has been saved since
+	checkpointUses map[string]*checkpointUse // by name; protected by the job's checkpointMu
 
 	// Only the job's open wait uses these fields.
 	checkpointsAt map[string]int64 // the value of checkpoints when each name last returned
@@ -80,25 +78,6 @@ func inspectStack() (stepDepth int, onHandlerGoroutine bool) {
 		}
 	}
 	return stepDepth, onHandlerGoroutine
-}
-
-// callingSteps returns the steps that a caller without a context may be in. Parallel steps look
-// alike on the stack, so there can be several. A nil element stands for the handler.
-func (j *Job) callingSteps() (callers []*stepScope) {
-	if j.stepCount.Load() > 0 {
-		depth, _ := inspectStack()
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		for _, step := range j.runningSteps {
-			if step.depth == depth {
-				callers = append(callers, step)
-			}
-		}
-	}
-	if callers == nil {
-		return []*stepScope{nil}
-	}
-	return callers
 }
 
 // nextWaitName numbers repeated waits with the same name ("vote", "vote#2" and so on), so that each

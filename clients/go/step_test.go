@@ -88,7 +88,7 @@ func TestFirstRunSeesWhatJSONBStores(t *testing.T) {
 		result := must(jobq.Step(ctx, job, "s",
 			func(context.Context) (json.RawMessage, error) { return []byte(text), nil }))
 		check(job.SaveCheckpoint(ctx, json.RawMessage(text)))
-		checkpoint, _, err := jobq.Checkpoint[json.RawMessage](job)
+		checkpoint, _, err := jobq.Checkpoint[json.RawMessage](ctx, job)
 		equal(t, "payload", string(p), want)
 		equal(t, "step result", string(result), want)
 		equal(t, "checkpoint", string(checkpoint), want)

@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -147,7 +148,8 @@ func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 		}
 	}()
 	if value, err = pgjson.EncodeAs("result", result, reflect.TypeFor[T]()); err == nil {
-		err = decodeValue("result", pgjson.AsStored(value), &decoded)
+		stored := pgjson.AsStored(value)
+		err = cmp.Or(pgjson.CheckUntagged("result", stored), decodeValue("result", stored, &decoded))
 	}
 	return value, decoded, err
 }

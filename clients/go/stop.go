@@ -45,6 +45,10 @@ func (w *Worker) RunUntilSignal() error {
 // [MaxAttempts] returns to the queue before that step. You can call Stop from any goroutine, even
 // before [Worker.Run]. Wait for Run to return before you exit.
 //
+// An aborted job that a crash would mark dead, such as one with a single attempt, is marked dead
+// instead of starting over. It still returns to the queue if it has saved a step or checkpoint,
+// snoozes, or has a transactional or bulk handler.
+//
 // The optional grace argument overrides [StopAfter] and counts from this call, so Stop(0) aborts
 // handlers immediately. If you pass grace in several calls, the earliest deadline wins. A repeated
 // call without it has no effect.
@@ -61,11 +65,12 @@ func (w *Worker) shutDown(claimerDone, writerDone <-chan struct{}) error {
 	w.mu.Unlock()
 	if idle := runInBackground(w.runner.busySlots.Wait); !w.state.waitWithinGrace(idle) {
 		w.mu.Lock()
-		for job := range w.leases.all() {
-			job.abort(AbortStop)
-		}
+		w.runner.endGracePeriod()
 		w.mu.Unlock()
 		chans.Wait(idle, 3*time.Second, nil)
+		w.mu.Lock()
+		w.runner.failRunning()
+		w.mu.Unlock()
 	}
 	// The jobs of an unresolved claim would count a crash if we exited now.
 	resolved := runInBackground(w.claimer.waitUntilResolved)

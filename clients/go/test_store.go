@@ -23,22 +23,24 @@ type testStore struct {
 	nextPayload []byte // set by continueAsNew; protected by the job's mu
 }
 
-func (*testStore) findStep(string) (json.RawMessage, bool)              { return nil, false }
-func (*testStore) findWait(string) (_ waitResult, _ bool, _ error)      { return }
-func (*testStore) findChildren(string, []failedChild) ([]Child, error)  { return nil, nil }
-func (*testStore) findDiscarded([]int64) (string, error)                { return "", nil }
-func (*testStore) wouldRetry(context.Context, error) bool               { return false }
-func (*testStore) saveStep(*jobTransaction, string, []byte) error       { return nil }
-func (*testStore) saveCheckpoint(*jobTransaction, []byte) (bool, error) { return false, nil }
-func (*testStore) joinChunk(any) (any, bool)                            { return nil, false }
-func (*testStore) onClosedPool(_ *poolMonitor, err error) error         { return err }
-func (*testStore) checkCanWait() error                                  { return nil }
-func (*testStore) isStopping() bool                                     { return false }
-func (*testStore) siblings() []*lifecycle                               { return nil }
-func (*testStore) onConcurrentWaits()                                   {}
-func (*testStore) progress([]byte)                                      {}
-func (*testStore) log([]byte)                                           {}
-func (*testStore) setCost(int)                                          {}
+func (*testStore) findStep(string) (json.RawMessage, bool)             { return nil, false }
+func (*testStore) findWait(string) (_ waitResult, _ bool, _ error)     { return }
+func (*testStore) findChildren(string, []failedChild) ([]Child, error) { return nil, nil }
+func (*testStore) findDiscarded([]int64) (string, error)               { return "", nil }
+func (*testStore) wouldRetry(context.Context, error) bool              { return false }
+func (*testStore) saveStep(*jobTransaction, string, []byte) error      { return nil }
+func (*testStore) hasStepCheckpoint() bool                             { return false }
+func (*testStore) joinChunk(any) (any, bool)                           { return nil, false }
+func (*testStore) onClosedPool(_ *poolMonitor, err error) error        { return err }
+func (*testStore) checkCanWait() error                                 { return nil }
+func (*testStore) isStopping() bool                                    { return false }
+func (*testStore) siblings() []*lifecycle                              { return nil }
+func (*testStore) onConcurrentWaits()                                  {}
+func (*testStore) progress([]byte)                                     {}
+func (*testStore) log([]byte)                                          {}
+func (*testStore) setCost(int)                                         {}
+
+func (*testStore) saveCheckpoint(*jobTransaction, string, []byte) (bool, error) { return false, nil }
 
 // startStep needs no count from earlier runs, and no step is called again after its last start.
 func (*testStore) startStep(_ *jobTransaction, _ string, starts, maxAttempts int) (string, error) {

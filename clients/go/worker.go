@@ -74,10 +74,11 @@ func buildWorker(s *workerConfig) *Worker {
 	w.runner = &jobRunner{
 		workerConfig: s, mu: mu, state: w.state, wakeup: w.wakeup, slots: w.slots,
 		leases: w.leases, limits: limits, results: w.results,
-		handlers:       handlerRegistry{},
-		bulkHandlers:   map[*handler]*bulkHandler{},
-		unhandledNames: map[string]bool{},
-		idleGoroutines: make(chan *queueSlots),
+		handlers:        handlerRegistry{},
+		bulkHandlers:    map[*handler]*bulkHandler{},
+		unhandledNames:  map[string]bool{},
+		unreadableNames: map[string]bool{},
+		idleGoroutines:  make(chan *queueSlots),
 	}
 	w.claimer = &claimer{
 		workerConfig: s, mu: mu, state: w.state, wakeup: w.wakeup, slots: w.slots,

@@ -87,6 +87,9 @@ func TestJobCompletesAndSaysThatItsOutputWasDropped(t *testing.T) {
 			want[id] = `completed 1 {"jobq_dropped": "` + reason
 		}
 	}
+	tagged := query("(jobq.spawn("+token+`, 'tagged', jsonb_build_array(jsonb_build_object(
+		'payload', $1::text))))[1]`, `echo '{"jobq_type": "Map", "value": 1}'`)
+	want[tagged] = `completed 1 {"jobq_dropped": "result has an object with just the keys`
 	f.start(shell...)
 	for id := range want {
 		f.awaitOutcome(id, want[id])
@@ -425,6 +428,16 @@ func signalsIn(status, field string) (has func(syscall.Signal) bool) {
 	_, rest, _ := strings.Cut(status, field+":")
 	set := must(strconv.ParseUint(strings.Fields(rest)[0], 16, 64))
 	return func(s syscall.Signal) bool { return set&(1<<(s-1)) != 0 }
+}
+
+func TestGracePeriodMarksJobWithOneAttemptDead(t *testing.T) {
+	f := setUp(t, ", max_attempts => 1")
+	id := f.enqueueScript(`trap 'exit 0' TERM; sleep 100 & echo >started; wait`, "")
+	worker := f.start(append([]string{"--stop-after", "0"}, shell...)...)
+	f.awaitFile("started", "\n")
+	f.stop(worker)
+	f.awaitOutcome(id, "dead 1 the worker's shutdown grace period ended")
+	f.awaitOutcome(id, "--stop-after")
 }
 
 func TestCommandExitJustBeforeShutdownCompletesJob(t *testing.T) {

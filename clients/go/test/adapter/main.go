@@ -182,7 +182,7 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		}
 		return job.SaveCheckpoint(ctx, value)
 	case "checkpoint":
-		saved, _, err := jobq.Checkpoint[any](job)
+		saved, _, err := jobq.Checkpoint[any](ctx, job)
 		tell(object{"event": "checkpoint", "job": fmt.Sprint(job.ID), "value": saved})
 		return err
 	case "bad_step":

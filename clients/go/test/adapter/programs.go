@@ -286,7 +286,7 @@ func (p program) start(
 }
 
 func (p program) pages(ctx context.Context, value raw, label string, count int) (raw, error) {
-	last, _, err := jobq.Checkpoint[struct{ Page int }](p.job)
+	last, _, err := jobq.Checkpoint[struct{ Page int }](ctx, p.job)
 	must(err)
 	for page := last.Page + 1; page <= count; page++ {
 		if _, err := p.effect(ctx, value, fmt.Sprint(label, ".", page), effectOptions{}); err != nil {
@@ -297,6 +297,6 @@ func (p program) pages(ctx context.Context, value raw, label string, count int) 
 			return nil, err
 		}
 	}
-	checkpoint, _, err := jobq.Checkpoint[raw](p.job)
+	checkpoint, _, err := jobq.Checkpoint[raw](ctx, p.job)
 	return checkpoint, err
 }

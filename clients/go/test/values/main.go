@@ -186,12 +186,12 @@ func (t *trial[T]) result() func() error {
 
 func (t *trial[T]) checkpoint() func() error {
 	return t.run(func(ctx context.Context, job *jobq.Job) (any, error) {
-		if _, found, _ := jobq.Checkpoint[T](job); !found {
+		if _, found, _ := jobq.Checkpoint[T](ctx, job); !found {
 			if err := job.SaveCheckpoint(ctx, t.value); err != nil {
 				return nil, err
 			}
 		}
-		value, _, err := jobq.Checkpoint[T](job)
+		value, _, err := jobq.Checkpoint[T](ctx, job)
 		return t.receiveTwice(value, err)
 	})
 }

@@ -82,6 +82,7 @@ func addValues(s *suite) {
 	add(s, "unset_unexported", partly{ID: 1})
 	add(s, "mutex", &locked{ID: 1})
 	add(s, "embedded", promoted{exported{1}})
+	add(s, "type_key", object{"jobq_type": "mail"})
 
 	add[any](s, "command_tag_in_any", pgconn.NewCommandTag("COMMIT"))
 	add(s, "excluded_field", excluded{1, "a"})
@@ -100,6 +101,7 @@ func addValues(s *suite) {
 	add(s, "big_int_in_any", object{"n": new(big.Int).Lsh(big.NewInt(3), 100)})
 	add(s, "decimal_in_any", object{"n": json.Number("0.12345678901234567890123")})
 	add(s, "one_way_marshaler", oneWay{1})
+	add(s, "type_tag", []object{{"jobq_type": "Map", "value": "a"}})
 
 	add(s, "unexported", hidden{1})
 	add(s, "partly_exported", partly{1, 2})
