@@ -883,3 +883,25 @@ def test_cancelling_all_tasks_releases_a_job_whose_cleanup_outlasts_the_grace_pe
     send.enqueue(db, None)
     asyncio.run(main())
     assert jobs.column("state || attempt") == ["ready0"]
+
+
+def test_middleware_sees_an_ordinary_error_if_the_grace_period_fails_its_job(db, queue, jobs):
+    seen = []
+
+    def report(job):
+        try:
+            yield
+        except Exception as error:
+            seen.append((job.outcome, str(error)))
+            raise
+
+    @jobq.job(queue=queue, max_attempts=1, around_job=[report])
+    async def send(_):
+        worker.stop(0)
+        await asyncio.Event().wait()
+
+    send.enqueue(db, None)
+    worker = jobq.Worker(jobs=[send])
+    worker.run()
+    assert jobs.states() == ["dead"]
+    assert seen == [("failed", *jobs.column("last_error"))]

@@ -4,6 +4,7 @@ Middleware is either a generator function that yields once or a function that re
 manager. Both forms work with sync and async code. The first in a list is the outermost.
 """
 
+import asyncio
 import contextlib
 import dataclasses
 import inspect
@@ -13,6 +14,7 @@ from typing import Any
 
 from ..errors import raise_if_outcome
 from .job import Job
+from .outcomes import CUT_SHORT
 from .run import JobRun
 
 AnyContextManager = contextlib.AbstractContextManager[Any]
@@ -55,7 +57,7 @@ JobMiddleware = Callable[[Job], MiddlewareResult]
 Write a generator function that takes the `Job` and yields once, or return a context manager. Both
 work for sync and async handlers. The `yield` raises if the attempt fails (`TimeoutError` if a
 timeout interrupted the handler), but not when the job is snoozed, suspended, cancelled or
-interrupted by a shutdown. Afterwards, `job.outcome` tells these apart. Middleware can replace the
+released by a shutdown. Afterwards, `job.outcome` tells these apart. Middleware can replace the
 payload or fail the attempt, but cannot turn a failure into a success.
 
 Each job starts with empty context variables, so set the ones you need here.
@@ -171,6 +173,9 @@ def run_job_middleware(run: JobRun) -> Iterator[None]:
     except BaseException as error:
         run.in_middleware = True
         with run.scopes.outside_handler(), entered:
+            if isinstance(error, asyncio.CancelledError) and run.fails_if_stopped:
+                # Otherwise, middleware that catches Exception would miss this failure.
+                raise RuntimeError(CUT_SHORT).with_traceback(error.__traceback__) from None
             if run.outcome != "timeout":
                 raise
             # Report the abort as a timeout, but keep the traceback to show where the handler was.

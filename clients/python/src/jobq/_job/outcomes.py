@@ -31,5 +31,10 @@ RELEASE_UNHANDLED = Release(unhandled=True)
 NOT_STARTED = Release()  # the handler was never called
 LEASE_NOT_RENEWED = Release(reason="its lease could not be renewed in time")
 NO_FREE_CONNECTION = "the pool had no free connection within half of the job's timeout"
+CUT_SHORT = (
+    "the worker's shutdown grace period ended while the job was running, and it has no attempts"
+    " left. Check whether it took effect before you retry. To prevent this, raise stop_after"
+    " (--stop-after), or allow more attempts"
+)
 COMPLETED = Complete(None)
 COMMITTED = Complete(None)  # already completed in the handler's transaction

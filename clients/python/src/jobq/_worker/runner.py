@@ -19,6 +19,7 @@ from .._job.lifecycle import run_sync
 from .._job.outcomes import (
     COMMITTED,
     COMPLETED,
+    CUT_SHORT,
     LEASE_NOT_RENEWED,
     NO_FREE_CONNECTION,
     RELEASE_UNHANDLED,
@@ -37,11 +38,6 @@ from .transaction import AlreadyCompleted, JobTransaction
 
 # Errors after which we retry the transaction: serialization failure, deadlock and lock timeout.
 TRANSIENT_SQLSTATES = {"40001", "40P01", "55P03"}
-CUT_SHORT = (
-    "the worker's shutdown grace period ended while the job was running, and it has no attempts"
-    " left. Check whether it took effect before you retry. To prevent this, raise stop_after"
-    " (--stop-after), or allow more attempts"
-)
 _NULL_CONTEXT = contextlib.nullcontext()
 
 
