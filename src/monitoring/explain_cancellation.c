@@ -7,8 +7,8 @@
  */
 #include "postgres.h"
 
-#include "store/store_entry_scan.h"
 #include "monitoring/explain_cancellation.h"
+#include "store/store_entry_scan.h"
 #include "store/store_unique.h"
 
 /* Report the dependency or replacement that got a job cancelled. cancel() leaves no such record. */

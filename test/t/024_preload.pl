@@ -28,7 +28,7 @@ my $before = sql($states);
 my %plain =
   map { $_ => 1 }
   qw(clock discard_outbox _error_kind _error_summary outboxes _require _require_unchanged
-  _unwrapped retry_outbox schedule_next compact_pg_depend delete_stranded_jobs);
+  _unwrapped _without_tags retry_outbox schedule_next compact_pg_depend delete_stranded_jobs);
 
 sub all_refused
 {

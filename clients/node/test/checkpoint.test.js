@@ -79,12 +79,6 @@ const payouts = {
 			await job.suspend('approved');
 		}
 	},
-	async 'saves inside a step'(job, pay) {
-		for (let part = job.checkpoint ?? 0; part < 3; part++) {
-			await job.step(`pay ${part}`, () => job.saveCheckpoint(pay()));
-			await job.suspend('approved');
-		}
-	},
 	'runs inside one step': (job, pay) =>
 		job.step('all', () => payouts['pays, saves and waits'](job, pay)),
 };

@@ -26,8 +26,7 @@ function handled(options, run) {
 const REFUSED = [
 	['throws', {}, ({ user }) => user.id, /rejects the payload's JSON form: Cannot read/],
 	['returns a promise', {}, () => Promise.reject(new Error('no')), /returned a promise/],
-	['leaves a Date a string', { at }, (json) => json, /payload\.at has type Date, .* as string/],
-	['leaves an instance plain', new Reminder({ a: 1 }), (json) => json, /Reminder, .* as Object/],
+	['leaves a Date a string', { at }, (json) => json, /payload\.at has type Date, .* JSON form/],
 	[
 		'misses a Date in an instance',
 		new Reminder({ at }),

@@ -73,7 +73,8 @@ test('a subprocess handler can use the job API, and its crashes are isolated', a
 	const processes = await pids();
 	worker.stop(0);
 	await running;
-	await untilJobs(endless, 'ready');
+	await untilJobs(endless, 'dead');
+	for (const id of endless) assert.match(await column('last_error', id), /grace period/);
 	assert.deepEqual(processes.map(isAlive), [false, true]);
 	await verify();
 });

@@ -200,16 +200,20 @@ export async function storedResults(job: Job, tree: Tree, pair: [Date, 'a']) {
 	typeOf(await job.step('error', () => [new TypeError()])).is<never[]>(true);
 	const note = { name: 'a', message: 'b', at: new Date() };
 	typeOf((await job.step('note', () => note)).at).is<Date>(true);
-	typeOf((await job.step('buffer', () => Buffer.from('a'))).data).is<number[]>(true);
+	const typed = [Buffer.from('a'), new URL('a:'), Temporal.Now.instant()] as const;
+	typeOf(await job.step('typed', () => typed)).is<typeof typed>(true);
 	typeOf(await job.step('nothing', async () => {})).is<null>(true);
 	typeOf(await job.step('pair', () => pair)).is<[Date, 'a']>(true);
 	typeOf(await job.step('nested', () => [1].map(async (n) => n))).is<number[]>(true);
-	typeOf(await job.step('bigint', () => 1n)).is<number | bigint>(true);
+	typeOf(await job.step('bigint', () => 1n)).is<bigint>(true);
 	const stored = await job.step('tree', () => tree);
 	typeOf(stored.children[0].at).is<Date | undefined>(true);
 	typeOf<keyof typeof stored>('at').is<'at' | 'children' | 'json'>(true);
 	const now = defineJob<null, Date>('now', { queue: 'mail' });
-	typeOf(await job.runMany('children', now, [null])).is<string[]>(true);
+	typeOf(await job.runMany('children', now, [null])).is<Date[]>(true);
+	typeOf(await job.suspend<{ at: Date }>('paid')).is<{ at: string } | null>(true);
+	const untyped: { at: string } = await job.suspend('paid');
+	void untyped;
 	return stored.json satisfies Prisma.JsonValue;
 }
 

@@ -2,7 +2,7 @@
 
 import os
 
-from pictures import take_pictures
+from pictures import maybe_take_pictures, take_pictures
 from selenium.webdriver.common.keys import Keys
 
 
@@ -116,3 +116,17 @@ def test_graph_handles_cycles_and_truncates_long_chains(web, open_page):
     page.show(web.url, f"job/{chain[120]}")
     page.wait_for_text("200 jobs shown · partial")
     page.wait_for_text("Arrows implied by others are omitted")
+
+
+def test_replaced_job_and_its_dependent_name_the_keys_owner(web, open_page):
+    web.queue("orders")
+    put = "SELECT jobq.enqueue('orders', unique_key => 'cart', on_conflict => 'replace')"
+    [(old,)] = web.sql(put)
+    [(dependent,)] = web.sql("SELECT jobq.enqueue('orders', after => ARRAY[%s::bigint])", old)
+    web.sql("SELECT jobq.release(job_id, token) FROM jobq.dequeue('orders')")
+    [(new,)] = web.sql(put)
+    for name, job in ("replaced", old), ("stranded", dependent):
+        page = open_page(screen=f"job/{job}")
+        page.wait_for_text("was replaced by a newer job")
+        page.wait_for_text(f"now belongs to job {new}, which is ready")
+        maybe_take_pictures(page, name)

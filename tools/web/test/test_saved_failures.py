@@ -143,3 +143,23 @@ def test_job_page_shows_the_current_round_and_its_interrupted_step(web, open_pag
     page.wait_for_text("post failed\ncut short")
     assert "Round\n2\n" in page.text() and step_rows(page) == ["post, failed"]
     maybe_take_pictures(page, "second-round")
+
+
+def test_tagged_values_and_checkpoints_are_shown_plainly(web, open_page):
+    web.queue("orders")
+    web.sql("""SELECT jobq.enqueue('orders', name => 'bill', headers => '{"jobq_tags": "bill"}')""")
+    lease = claim(web)
+    values = {
+        "due": {"jobq_date": "2030-01-31T00:00:00.000Z"},
+        "link": {"jobq_type": "URL", "value": "https://example.org/"},
+    }
+    save_step(web, lease, "create", values)
+    save_step(web, lease, "jobq.checkpoint:copy", 7)
+    page = open_page(screen=f"job/{lease[0]}")
+    assert step_rows(page) == ["create, completed", "checkpoint of copy, completed"]
+    page.wait_for_text('{"due": "2030-01-31T00:00:00.000Z", "link": "https://example.org/"}')
+    maybe_take_pictures(page, "tagged-step")
+
+    web.sql("SELECT jobq.complete(%s, %s, %s::jsonb)", *lease, json.dumps(values))
+    page.wait_for_text('"link": "https://example.org/"\n')
+    assert "jobq_date" not in page.text() and "jobq_type" not in page.text()
