@@ -22,16 +22,18 @@ ORDERS = {
     "lid": [],
     "label": [],
 }
+EFFECTS = ["reserve", "import", "item", "box", "lid", "label", "ship"]
+PLACES = ["handler", "step"]  # where a job that is left retrying has saved its checkpoint
 TASKS = ["completed", "waiting", "retrying", "failed"]
 
 
 @contextmanager
-def running(cluster, program, warehouse, orders=()):
-    """Run a program with the libraries of the cluster's build, and shut it down on exit.
+def running(cluster, program, warehouse, orders=(), build=None, log=None):
+    """Run a program with a build's libraries, by default the cluster's, and shut it down on exit.
 
     Yields a list, to which the side effects that the program printed are added after it exits.
     """
-    build = cluster.build.path
+    build = (build or cluster.build).path
     command = {
         "node": ["node", build / "workflow.mjs"],
         "python": [sys.executable, HERE / "programs/workflow.py"],
@@ -47,7 +49,7 @@ def running(cluster, program, warehouse, orders=()):
     }
     effects = []
     process = subprocess.Popen(
-        [*command, *orders], env=environment, stdout=subprocess.PIPE, text=True
+        [*command, *orders], env=environment, stdout=subprocess.PIPE, stderr=log, text=True
     )
     try:
         yield effects
@@ -80,7 +82,9 @@ def start_workflows(cluster, language):
         query = "SELECT name, count(*) FROM jobq.signals WHERE queue = %s AND status = 'waiting'"
         return dict(cluster.sql(query + " GROUP BY 1", language))
 
-    with running(cluster, language, "closed", ORDERS) as effects:
+    copies = [f"copy in {place}" for place in PLACES]
+    with running(cluster, language, "closed", [*ORDERS, *copies]) as effects:
+        wait_for(lambda: count_states(cluster, f"{language}_copy"), {"delayed": len(copies)})
         wait_for(waits, {"paid": 4, "stock": 3})
         for order, signals in ORDERS.items():
             for name in signals:
@@ -89,6 +93,50 @@ def start_workflows(cluster, language):
         states = {"suspended": 9, "dead": 1, "completed": 21}
         wait_for(lambda: count_states(cluster, language), states)
     return effects
+
+
+def retry_now(cluster, queue):
+    """Wake the queue's delayed and dead jobs."""
+    cluster.sql(
+        """SELECT jobq.run_now(array_agg(job_id)) FROM jobq.jobs
+        WHERE queue = %s AND state IN ('delayed', 'dead')""",
+        queue,
+    )
+
+
+def wake_workflows(cluster, language):
+    """Give the jobs of start_workflows() all that they are waiting for."""
+    for order, sent in ORDERS.items():
+        for name in {"paid", "address"} - set(sent):
+            send_signal(cluster, language, order, name)
+    query = "SELECT jobq.signal(job_id, name) FROM jobq.signals WHERE queue = %s AND name = 'stock'"
+    assert cluster.column(query, language) == ["woken"] * 3
+    retry_now(cluster, language)
+    retry_now(cluster, f"{language}_copy")
+
+
+def workflows_have_ended(cluster, language):
+    states = count_states(cluster, language) | count_states(cluster, f"{language}_copy")
+    return states.keys() <= {"completed", "dead"}
+
+
+def check_workflows(cluster, language, effects, first_build):
+    """Check the results of the jobs that first_build has started, and all of their side effects."""
+    expected = [f"{order} {effect}" for order in ORDERS for effect in EFFECTS]
+    expected += [f"{place} {row}" for place in PLACES for row in range(4)]
+    assert sorted(effects) == sorted(expected)
+    assert count_states(cluster, language) == {"completed": 5 * len(ORDERS)}  # four children each
+    query = "SELECT payload, result FROM jobq.jobs WHERE queue = %s AND name = 'fulfill'"
+    assert dict(cluster.sql(query, language)) == {
+        order: [f"{order} {name}" for name in [*EFFECTS, "paid", "address"]] for order in ORDERS
+    }
+
+    fields = {"tables": {"users": {"size": 2}}}
+    if first_build.version in ("1.0.0-rc1", "1.0.0-rc2"):  # they didn't mark unset fields
+        fields = {"tables": {"users": {"note": "", "size": 2}}, "hurry": False}
+    result = {"node": [5, "ab"], "python": [fields, fields], "go": "copied"}[language]
+    query = "SELECT result FROM jobq.jobs WHERE queue = %s"
+    assert cluster.column(query, f"{language}_copy") == [result] * len(PLACES)
 
 
 def start_tasks(cluster, framework):

@@ -7,19 +7,19 @@ import pytest
 from application import (
     FRAMEWORKS,
     LANGUAGES,
-    ORDERS,
     TASKS,
+    check_workflows,
     count_states,
     install_outbox,
     outbox_errors,
     outbox_rows,
+    retry_now,
     running,
-    send_signal,
     send_through_outbox,
+    wake_workflows,
+    workflows_have_ended,
 )
 from cluster import CURRENT, Cluster, wait_for
-
-EFFECTS = ["reserve", "import", "item", "box", "lid", "label", "ship"]
 
 
 def update(cluster):
@@ -70,15 +70,6 @@ def new(old, how):
         assert cluster.sql("SELECT * FROM jobq.verify()") == []
 
 
-def retry_now(cluster, queue):
-    """Wake the queue's delayed and dead jobs."""
-    cluster.sql(
-        """SELECT jobq.run_now(array_agg(job_id)) FROM jobq.jobs
-        WHERE queue = %s AND state IN ('delayed', 'dead')""",
-        queue,
-    )
-
-
 def drain(cluster, queue):
     """Complete the queue's jobs one at a time, and return their payloads."""
     payloads = []
@@ -110,22 +101,10 @@ def complete_held(cluster, how, queue):
 
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_workflows(old, new, language):
-    for order, sent in ORDERS.items():
-        for name in {"paid", "address"} - set(sent):
-            send_signal(new, language, order, name)
-    query = "SELECT jobq.signal(job_id, name) FROM jobq.signals WHERE queue = %s AND name = 'stock'"
-    assert new.column(query, language) == ["woken"] * 3
-    retry_now(new, language)
+    wake_workflows(new, language)
     with running(new, language, "open") as effects:
-        wait_for(lambda: count_states(new, language).keys() - {"completed", "dead"}, set())
-
-    expected = [f"{order} {effect}" for order in ORDERS for effect in EFFECTS]
-    assert sorted(old.effects[language] + effects) == sorted(expected)
-    assert count_states(new, language) == {"completed": 5 * len(ORDERS)}  # four children each
-    query = "SELECT payload, result FROM jobq.jobs WHERE queue = %s AND name = 'fulfill'"
-    assert dict(new.sql(query, language)) == {
-        order: [f"{order} {name}" for name in [*EFFECTS, "paid", "address"]] for order in ORDERS
-    }
+        wait_for(lambda: workflows_have_ended(new, language), True)
+    check_workflows(new, language, old.effects[language] + effects, old.build)
 
 
 @pytest.mark.parametrize("framework", FRAMEWORKS)

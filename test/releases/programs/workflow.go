@@ -3,9 +3,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -20,12 +23,44 @@ type Part struct {
 	Name  string `json:"name"`
 }
 
+type Request struct {
+	Place string `json:"place"`
+}
+
+var Copy = jobq.Define[Request]("copy", "go_copy")
 var Make = jobq.Define[Part]("make", "go")
 var Fulfill = jobq.Define[string]("fulfill", "go")
 
 func effect(order, name string) string {
 	fmt.Println("effect:", order, name)
 	return order + " " + name
+}
+
+// readCheckpoint calls jobq.Checkpoint, which has taken a context since 1.0.0-rc4.
+func readCheckpoint[T any](ctx context.Context, job *jobq.Job) (T, bool, error) {
+	var read any = jobq.Checkpoint[T]
+	if old, ok := read.(func(*jobq.Job) (T, bool, error)); ok {
+		return old(job)
+	}
+	return read.(func(context.Context, *jobq.Job) (T, bool, error))(ctx, job)
+}
+
+func copyTable(ctx context.Context, request Request, job *jobq.Job) (any, error) {
+	copyRows := func(ctx context.Context) (any, error) {
+		row, _, err := readCheckpoint[int](ctx, job)
+		for ; err == nil && row < 4; row++ {
+			if row == 2 && os.Getenv("WAREHOUSE") == "closed" {
+				return nil, jobq.RetryIn(day, errors.New("the warehouse is closed"))
+			}
+			effect(request.Place, strconv.Itoa(row))
+			err = job.SaveCheckpoint(ctx, row+1)
+		}
+		return "copied", err
+	}
+	if request.Place == "step" {
+		return jobq.Step(ctx, job, "rows", copyRows)
+	}
+	return copyRows(ctx)
 }
 
 func makePart(ctx context.Context, part Part, job *jobq.Job) (any, error) {
@@ -44,7 +79,7 @@ func fulfill(ctx context.Context, order string, job *jobq.Job) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	checkpoint, found, err := jobq.Checkpoint[string](job)
+	checkpoint, found, err := readCheckpoint[string](ctx, job)
 	if err == nil && !found {
 		checkpoint = effect(order, "import")
 		err = job.SaveCheckpoint(ctx, checkpoint)
@@ -96,12 +131,18 @@ func main() {
 	}
 	defer db.Close()
 	for _, order := range os.Args[1:] {
-		if _, err := Fulfill.Enqueue(ctx, db, order); err != nil {
+		if place, ok := strings.CutPrefix(order, "copy in "); ok {
+			_, err = Copy.Enqueue(ctx, db, Request{place})
+		} else {
+			_, err = Fulfill.Enqueue(ctx, db, order)
+		}
+		if err != nil {
 			log.Fatal(err)
 		}
 	}
 
-	worker := jobq.NewWorker(url, jobq.Queues{"go": 10})
+	worker := jobq.NewWorker(url, jobq.Queues{"go": 10, "go_copy": 2})
+	jobq.Handle(worker, Copy, copyTable)
 	jobq.Handle(worker, Make, makePart)
 	jobq.Handle(worker, Fulfill, fulfill)
 	if err := worker.RunUntilSignal(); err != nil {

@@ -1,4 +1,5 @@
 // Enqueues the orders named on the command line, and runs a worker. See ../README.md.
+import { Buffer } from 'node:buffer';
 import console from 'node:console';
 import process from 'node:process';
 
@@ -7,6 +8,7 @@ import pg from 'pg';
 
 const make = jobq.defineJob('make', { queue: 'node' });
 const fulfill = jobq.defineJob('fulfill', { queue: 'node' });
+const copy = jobq.defineJob('copy', { queue: 'node_copy' });
 
 function effect(order, name) {
 	console.log('effect:', order, name);
@@ -14,7 +16,7 @@ function effect(order, name) {
 }
 
 const url = process.env.DATABASE_URL;
-const worker = new jobq.Worker(url, { queues: { node: 10 } });
+const worker = new jobq.Worker(url, { queues: { node: 10, node_copy: 2 } });
 
 worker.handle(make, async (part, job) => {
 	if (part.order === part.name) await job.suspend('stock', { timeout: '1 day' });
@@ -37,8 +39,25 @@ worker.handle(fulfill, async (order, job) => {
 	return [reservation, job.checkpoint, item, ...boxes, label, shipment, payment, address];
 });
 
+worker.handle(copy, async ({ place }, job) => {
+	async function copyRows() {
+		for (let row = job.checkpoint ?? 0; row < 4; row++) {
+			if (row === 2 && process.env.WAREHOUSE === 'closed') throw new jobq.RetryIn('1 day');
+			effect(place, row);
+			await job.saveCheckpoint(row + 1);
+		}
+	}
+
+	const [date, bytes] = await job.step('values', () => [new Date(5), Buffer.from('ab')]);
+	await (place === 'step' ? job.step('rows', copyRows) : copyRows());
+	return [new Date(date).getTime(), Buffer.from(bytes).toString()];
+});
+
 const db = new pg.Pool({ connectionString: url });
-for (const order of process.argv.slice(2)) await fulfill.enqueue(db, order);
+for (const order of process.argv.slice(2)) {
+	if (order.startsWith('copy in ')) await copy.enqueue(db, { place: order.slice(8) });
+	else await fulfill.enqueue(db, order);
+}
 await db.end();
 
 await worker.runUntilSignal();

@@ -5,6 +5,7 @@ import sys
 
 import jobq
 import psycopg
+import pydantic
 
 
 def effect(order: str, name: str):
@@ -39,9 +40,40 @@ def fulfill(order: str, job: jobq.Job):
     return [reservation, job.checkpoint, item, *boxes, label, shipment, payment, address]
 
 
+class Options(pydantic.BaseModel, extra="forbid"):
+    note: str = ""
+    size: int = 1
+
+
+class Copy(pydantic.BaseModel, extra="forbid"):
+    place: str
+    tables: dict[str, Options]
+    hurry: bool = False
+
+
+@jobq.job(queue="python_copy")
+def copy(request: Copy, job: jobq.Job):
+    def copy_rows():
+        for row in range(job.checkpoint or 0, 4):
+            if row == 2 and os.environ["WAREHOUSE"] == "closed":
+                raise jobq.RetryIn("1 day")
+            effect(request.place, str(row))
+            job.save_checkpoint(row + 1)
+
+    saved = job.step("values", lambda: request, returns=Copy)
+    if request.place == "step":
+        job.step("rows", copy_rows)
+    else:
+        copy_rows()
+    return [each.model_dump(exclude={"place"}, exclude_unset=True) for each in (request, saved)]
+
+
 url = os.environ["DATABASE_URL"]
 with psycopg.connect(url) as db:
     for name in sys.argv[1:]:
-        fulfill.enqueue(db, name)
+        if name.startswith("copy in "):
+            copy.enqueue(db, Copy(place=name[8:], tables={"users": Options(size=2)}))
+        else:
+            fulfill.enqueue(db, name)
 
-jobq.Worker(url, jobs=[make, fulfill]).run_until_signal()
+jobq.Worker(url, jobs=[make, fulfill, copy]).run_until_signal()
