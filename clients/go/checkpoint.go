@@ -1,7 +1,7 @@
 package jobq
 
-// A checkpoint belongs to the innermost running step, or else to the handler. It is stored as a step
-// with a reserved name, which each save replaces.
+// A checkpoint belongs to the innermost running step, or else to the handler. It is stored as a
+// step with a reserved name, which each save replaces.
 
 import (
 	"bytes"
@@ -20,9 +20,9 @@ const (
 	stepCheckpointPrefix = checkpointStep + ":" // followed by a step's qualified name
 )
 
-var errMixedCheckpoints = errors.New("jobq: each step has its own checkpoint, so a job cannot use " +
-	"checkpoints both inside and outside steps. Read and save the checkpoint in the same step, and " +
-	"return the cursor from it")
+var errMixedCheckpoints = errors.New("jobq: each step has its own checkpoint, so a job cannot " +
+	"use checkpoints both inside and outside steps. Read and save the checkpoint in the same " +
+	"step, and return the cursor from it")
 
 // SaveCheckpoint stores a JSON value that later runs of the job can read with [Checkpoint], such as
 // a cursor. Each call replaces the previous value, and returns once the new one is stored.
@@ -30,9 +30,9 @@ var errMixedCheckpoints = errors.New("jobq: each step has its own checkpoint, so
 // Each step has its own checkpoint, so inside a step, pass the step's context. A job that uses
 // checkpoints both inside and outside steps is marked dead.
 //
-// A checkpoint's first save counts as a completed step, so it resets the job's attempts. Later saves
-// do not. In a transactional handler, the checkpoint commits or rolls back with the transaction. You
-// can still save one after the handler was aborted, even though ctx is cancelled.
+// A checkpoint's first save counts as a completed step, so it resets the job's attempts. Later
+// saves do not. In a transactional handler, the checkpoint commits or rolls back with the
+// transaction. You can still save one after the handler was aborted, even though ctx is cancelled.
 //
 // If the job has been cancelled, it saves the value and then returns an error, so that a loop
 // stops.

@@ -140,7 +140,8 @@ func TestPerformGivesItsCheckpointToTheFirstStep(t *testing.T) {
 		return []int{users, must(jobq.Step(ctx, job, "orders", advance(job)))}, nil
 	})
 	var last int
-	result := must(jobq.Perform(ctx, w, kind, 0, jobq.InitialCheckpoint(7), jobq.LastCheckpoint(&last)))
+	result := must(jobq.Perform(ctx, w, kind, 0,
+		jobq.InitialCheckpoint(7), jobq.LastCheckpoint(&last)))
 	equal(t, "checkpoints that the steps read", string(result), "[7,0]")
 	equal(t, "last checkpoint", last, 1)
 }

@@ -46,8 +46,8 @@ func InitialCheckpoint(value any) PerformOption {
 	return performOption(func(p *performConfig) { p.beforeHooks = append(p.beforeHooks, save) })
 }
 
-// LastCheckpoint stores the checkpoint that the handler or any step saved last in target, even if the
-// handler fails. If there is none, it stores the zero value.
+// LastCheckpoint stores the checkpoint that the handler or any step saved last in target, even if
+// the handler fails. If there is none, it stores the zero value.
 func LastCheckpoint[T any](target *T) PerformOption {
 	read := func(job *Job) (err error) {
 		*target, _, err = decodeCheckpoint[T](job.saved().latest)

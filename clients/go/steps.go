@@ -149,7 +149,8 @@ func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 	}()
 	if value, err = pgjson.EncodeAs("result", result, reflect.TypeFor[T]()); err == nil {
 		stored := pgjson.AsStored(value)
-		err = cmp.Or(pgjson.CheckUntagged("result", stored), decodeValue("result", stored, &decoded))
+		err = cmp.Or(pgjson.CheckUntagged("result", stored),
+			decodeValue("result", stored, &decoded))
 	}
 	return value, decoded, err
 }

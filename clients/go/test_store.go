@@ -40,7 +40,9 @@ func (*testStore) progress([]byte)                                     {}
 func (*testStore) log([]byte)                                          {}
 func (*testStore) setCost(int)                                         {}
 
-func (*testStore) saveCheckpoint(*jobTransaction, string, []byte) (bool, error) { return false, nil }
+func (*testStore) saveCheckpoint(*jobTransaction, string, []byte) (bool, error) {
+	return false, nil
+}
 
 // startStep needs no count from earlier runs, and no step is called again after its last start.
 func (*testStore) startStep(_ *jobTransaction, _ string, starts, maxAttempts int) (string, error) {

@@ -1,7 +1,8 @@
 package jobq
 
-// This file finds stored values that only a newer library can read. A worker releases such a job, as
-// if it had no handler for it. Payloads and signals belong to the application, so we never look there.
+// This file finds stored values that only a newer library can read. A worker releases such a job,
+// as if it had no handler for it. Payloads and signals belong to the application, so we never look
+// there.
 
 import (
 	"bytes"

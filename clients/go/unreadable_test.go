@@ -22,8 +22,8 @@ func TestRunAllInLeavesUnreadableJobsAlone(t *testing.T) {
 	must(tx.Exec(ctx, `SELECT jobq.enqueue('parents', '0', 'do',
 		headers => jsonb_build_object('jobq_future', $1::text::jsonb))`, futureTag))
 	check(w.RunAllIn(ctx, tx, 0))
-	must(tx.Exec(ctx,
-		"SELECT jobq.complete(job_id, token, $1::text::jsonb) FROM jobq.dequeue('children')", futureTag))
+	must(tx.Exec(ctx, `SELECT jobq.complete(job_id, token, $1::text::jsonb)
+		FROM jobq.dequeue('children')`, futureTag))
 	check(w.RunAllIn(ctx, tx, 0))
 	var released int
 	check(tx.QueryRow(ctx, `SELECT count(*) FROM jobq.jobs
@@ -44,6 +44,7 @@ func TestJobListsShowOnlyTaggedResultsPlainly(t *testing.T) {
 		for _, job := range jobs {
 			results[job.Name] = string(job.Result)
 		}
-		equal(t, "results", results, map[string]string{"child": "1", "other": `{"value": 1, "jobq_type": "Future"}`})
+		equal(t, "results", results,
+			map[string]string{"child": "1", "other": `{"value": 1, "jobq_type": "Future"}`})
 	}
 }

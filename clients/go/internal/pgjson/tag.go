@@ -1,7 +1,7 @@
 package pgjson
 
-// This file recognizes tags, with which a library stores a value that JSON would change. A tag is an
-// object with just the keys jobq_type and value. This library neither writes nor restores any.
+// This file recognizes tags, with which a library stores a value that JSON would change. A tag is
+// an object with just the keys jobq_type and value. This library neither writes nor restores any.
 
 import (
 	"bytes"
