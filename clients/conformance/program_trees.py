@@ -120,7 +120,8 @@ class Generator:
             makers += [self.step, self.parallel, self.parallel, self.try_, self.try_, self.each]
             makers += [self.ignore, self.rescue, self.rescue]
             makers += [self.children, self.start] * (position.may_wait and not position.in_child)
-        if self.pages_in_steps:
+        # A loop may repeat a wait's name, which is fatal after a checkpoint.
+        if self.pages_in_steps and not position.in_loop:
             makers += [self.pages] * 2
         elif not (self.has_checkpoint or position.in_loop or position.in_child):
             makers.append(self.pages)
@@ -261,6 +262,8 @@ def reductions(body):
     """Yields the programs that result from removing one node, or replacing it with its body."""
     for i, node in enumerate(body):
         variants = [[], *bodies_of(node)[: {"try": 1, "continue": 0}.get(node[0])]]
+        if node[0] == "step" and node[2] and node[2][0][0] == "pages":
+            variants.pop()  # the loop may need a checkpoint of its own
         for index, nested in enumerate(bodies_of(node)):
             variants += [[with_body(node, index, smaller)] for smaller in reductions(nested)]
         yield from (body[:i] + variant + body[i + 1 :] for variant in variants)
