@@ -21,8 +21,8 @@ const (
 )
 
 var errMixedCheckpoints = errors.New("jobq: each step has its own checkpoint, so a job cannot " +
-	"use checkpoints both inside and outside steps. Read and save the checkpoint in the same " +
-	"step, and return the cursor from it")
+	"use checkpoints both inside and outside steps, or read one in a step and save it in another. " +
+	"Read and save it with the same step's context, and return the cursor from that step")
 
 // SaveCheckpoint stores a JSON value that later runs of the job can read with [Checkpoint], such as
 // a cursor. Each call replaces the previous value, and returns once the new one is stored.
@@ -58,7 +58,7 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 		// Serialize concurrent calls so that the cached value matches the one on the server.
 		j.checkpointMu.Lock()
 		defer j.checkpointMu.Unlock()
-		use, err := j.useCheckpoint(name)
+		use, err := j.useCheckpoint(name, checkpointSaved)
 		if err != nil {
 			return err
 		}
@@ -141,8 +141,17 @@ func (j *Job) onCheckpointSaved(name string, text []byte) {
 	j.savedCheckpoints.Store(&savedCheckpoints{byName, text})
 }
 
+// checkpointAccess is a set of the ways in which a checkpoint has been used.
+type checkpointAccess uint8
+
+const (
+	checkpointRead checkpointAccess = 1 << iota
+	checkpointSaved
+)
+
 // checkpointUse describes a checkpoint that one call of the handler has read or saved.
 type checkpointUse struct {
+	access     checkpointAccess
 	initial    []byte // its value before the first use, or nil
 	hasResumed bool   // the initial value has been read
 	hasMovedOn bool   // a different value has been saved since
@@ -160,7 +169,7 @@ func (j *Job) readCheckpoint(ctx context.Context) ([]byte, error) {
 	}
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
-	use, err := j.useCheckpoint(name)
+	use, err := j.useCheckpoint(name, checkpointRead)
 	if err != nil {
 		return nil, err
 	}
@@ -180,10 +189,26 @@ func (j *Job) findCheckpoint(name string) []byte {
 	return text
 }
 
-// useCheckpoint records that the handler reads or saves a checkpoint. Mixing the handler's with
-// those of steps is fatal, because a loop that reads one and saves another would always start over.
+// useCheckpoint records that the handler reads or saves a checkpoint. It is fatal for one of two
+// nested steps to only read, and the other to only save, because that loop would always start over.
 // The caller must hold checkpointMu.
-func (j *Job) useCheckpoint(name string) (*checkpointUse, error) {
+func (j *Job) useCheckpoint(name string, access checkpointAccess) (*checkpointUse, error) {
+	use, err := j.openCheckpoint(name)
+	if err != nil || use.access&access != 0 {
+		return use, err
+	}
+	use.access |= access
+	for otherName, other := range j.usedNames().checkpointUses {
+		areNested := strings.HasPrefix(name, otherName+"/") || strings.HasPrefix(otherName, name+"/")
+		if areNested && use.access&other.access == 0 {
+			return nil, j.failFatally(errMixedCheckpoints)
+		}
+	}
+	return use, nil
+}
+
+// openCheckpoint returns a checkpoint's state. Mixing the handler's with those of steps is fatal.
+func (j *Job) openCheckpoint(name string) (*checkpointUse, error) {
 	used := j.usedNames()
 	if use := used.checkpointUses[name]; use != nil {
 		return use, nil

@@ -67,8 +67,8 @@ explain_key_owner(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 	else if ((owner = job_info_find(id, snapshot)) != NULL)
 	{
 		reason_add(list, "key_owner",
-				   "The unique key \"%s\" now belongs to job " INT64_FORMAT ", which is %s.", key, id,
-				   job_info_get_string(owner, JOB_STATE));
+				   "The unique key \"%s\" now belongs to job " INT64_FORMAT ", which is %s.", key,
+				   id, job_info_get_string(owner, JOB_STATE));
 		job_info_free(owner);
 	}
 }

@@ -219,8 +219,8 @@ describe_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedJobSe
 			if (dependency->outcome == OUTCOME_DEAD)
 				explain_dead_dependency(list, "dependency", name, dependency);
 			else if (dependency->replaced)
-				reason_add(list, "dependency", "%s was replaced by a newer job and will not complete.",
-						   name);
+				reason_add(list, "dependency",
+						   "%s was replaced by a newer job and will not complete.", name);
 			else
 				reason_add(list, "dependency", "%s %s", name, outcome_phrases[dependency->outcome]);
 			explain_key_owner(list, dependency, search->snapshot);

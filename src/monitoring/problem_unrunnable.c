@@ -177,7 +177,7 @@ report_unrunnable_jobs(ProblemScan *scan, const UnrunnableJobs *jobs, const char
 	else if (strcmp(kind, "no_handler") == 0)
 		reason_add(&scan->list, kind,
 				   "Workers on queue \"%s\" have no handler for jobs %s. Start a worker that has"
-				   " one, or cancel these jobs.%s",
+				   " one, or cancel these jobs. If they do have one, see jobq.explain_job().%s",
 				   queue, which, groups);
 	else
 		reason_add(&scan->list, kind,

@@ -60,7 +60,7 @@ test('a non-JSON payload is rejected unless parse restores it', async (t) => {
 		await assert.rejects(job.enqueue(db, { a: [value] }), refused);
 		await assert.rejects(parsed.enqueueMany(db, [{ a: [value] }]), refused);
 	}
-	for (const value of [new Date(), 5n, Buffer.from('x'), new URL('a:b')]) {
+	for (const value of [new Date(), 5n, Buffer.from('x'), new Uint8Array(1), new URL('a:b')]) {
 		await assert.rejects(job.enqueue(db, { a: [value] }), refused);
 		await assert.rejects(parsed.enqueue(db, { a: [value] }), /payload\.a\[0\] has type/);
 		const restoring = jobq.defineJob('any', {
@@ -74,7 +74,7 @@ test('a non-JSON payload is rejected unless parse restores it', async (t) => {
 	})();
 	await assert.rejects(job.enqueue(db, { a: [mail] }), refused);
 	await parsed.enqueue(db, { a: [mail] });
-	assert.equal((await jobq.enqueued(db, job)).length, 5);
+	assert.equal((await jobq.enqueued(db, job)).length, 6);
 });
 
 test('enqueueMany() requires one headers object per payload, even with middleware', async (t) => {

@@ -139,7 +139,10 @@ const nodes = {
 		const payload = [{ program: [childBody, suffix, true] }];
 		const started = await job.start(label + suffix, child, payload);
 		const meanwhile = await sequence(context, value, body);
-		return [unpack(await waitForChildren(context, label + suffix, started.result())), meanwhile];
+		return [
+			unpack(await waitForChildren(context, label + suffix, started.result())),
+			meanwhile,
+		];
 	},
 	continue: ({ job, suffix }, _, body) => job.continueAsNew([{ program: [body, suffix] }]),
 	async pages(context, value, label, count) {

@@ -2,8 +2,10 @@
 
 import asyncio
 import concurrent.futures
+import contextvars
 import datetime
 import itertools
+import operator
 
 import psycopg
 import pytest
@@ -206,3 +208,29 @@ def test_middleware_may_read_the_checkpoint_of_a_job_that_uses_them_in_steps(db,
     with working(copy):
         assert jobs.states() == ["completed"]
     assert (jobs.column("result"), seen) == ([2], [None] * 4)
+
+
+def test_a_steps_thread_must_have_its_context():
+    def copy(job, run):
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            return pool.submit(run, lambda: job.checkpoint).result()
+
+    @jobq.job(queue="unused")
+    def export(keeps_context, job):
+        def loop():
+            return copy(job, contextvars.copy_context().run if keeps_context else operator.call)
+
+        return job.step("users", loop)
+
+    @jobq.job(queue="unused")
+    async def export_async(payload, job):
+        async def loop():
+            await asyncio.get_running_loop().run_in_executor(None, lambda: job.checkpoint)
+
+        await job.step("users", loop)
+
+    assert export.perform(True, checkpoint=4) == 4
+    with pytest.raises(Exception, match="copy_context"):
+        export.perform(False)
+    with pytest.raises(Exception, match="copy_context"):
+        asyncio.run(export_async.perform(1))

@@ -30,7 +30,7 @@ export interface PerformOptions<Tx = Unchecked> {
 	 * satisfies one `job.suspend()` call, and any other wait times out. A payload cannot be `null`.
 	 */
 	signals?: Record<string, unknown> | readonly (readonly [name: string, payload: unknown])[];
-	/** The initial value of `job.checkpoint`, as if an earlier run had saved it. */
+	/** The initial value of `job.checkpoint`, for the handler or the first step that asks. */
 	checkpoint?: unknown;
 	/** Receives each checkpoint that the handler saves. */
 	onCheckpoint?: (value: unknown) => void;

@@ -4,7 +4,7 @@ A checkpoint is stored as a step with a reserved name, which each save replaces.
 """
 
 import threading
-from typing import Any, NoReturn
+from typing import Any, Literal, NoReturn
 
 from .._db.json import as_stored
 from .lifecycle import Lifecycle
@@ -12,6 +12,8 @@ from .step_scopes import Scope, enclosing_scopes
 
 CHECKPOINT_STEP = "jobq.checkpoint"
 _STEP_PREFIX = CHECKPOINT_STEP + ":"
+
+type Use = Literal["read", "save"]
 
 
 def is_checkpoint_name(name: str) -> bool:
@@ -24,6 +26,7 @@ class Checkpoint:
     def __init__(self, run: Lifecycle, name: str, stored: Any) -> None:
         self.name = name
         self.lock = threading.Lock()
+        self.uses: set[Use] = set()
         self.saves_sent = 0
         self.latest_save = 0  # which save the value is from, counting from 1
         self._run = run
@@ -58,6 +61,12 @@ class Checkpoint:
         return any(reader in callers for reader in self._readers)
 
 
+def _is_split(a: Checkpoint, b: Checkpoint) -> bool:
+    """Whether one of two nested steps has only read its checkpoint, and the other only saved."""
+    are_nested = a.name.startswith(b.name + "/") or b.name.startswith(a.name + "/")
+    return are_nested and a.uses.isdisjoint(b.uses)
+
+
 class Checkpoints:
     """A job's checkpoints, as one call of its handler sees them."""
 
@@ -67,25 +76,38 @@ class Checkpoints:
         self._used: dict[str, Checkpoint] = {}
         self._lock = threading.Lock()
 
-    @property
-    def current(self) -> Checkpoint:
-        """The caller's checkpoint."""
+    def use(self, how: Use) -> Checkpoint:
+        """Returns the caller's checkpoint, and records that the caller reads or saves it."""
         step = self._run.scopes.current_step
+        if self._run.caller_may_be_in_step and any(s.step for s in self._run.scopes.running):
+            self._run.fail_fatally(
+                "each step has its own checkpoint, and this thread cannot tell whether it belongs"
+                " to the running step. Start its function with contextvars.copy_context().run, or"
+                " with asyncio.to_thread()"
+            )
         name = CHECKPOINT_STEP if step is None else _STEP_PREFIX + step
         with self._lock:
             if name not in self._used:
                 self._used[name] = self._open(name)
-            return self._used[name]
+            checkpoint = self._used[name]
+            if how not in checkpoint.uses:
+                checkpoint.uses.add(how)
+                if any(_is_split(checkpoint, other) for other in self._used.values()):
+                    self._refuse_mixed()
+            return checkpoint
+
+    def _refuse_mixed(self) -> NoReturn:
+        self._run.fail_fatally(
+            "each step has its own checkpoint, so a job cannot use checkpoints both inside and"
+            " outside steps, or read one in a step and save it in another. Read and save it in the"
+            " same step, and return the cursor from it"
+        )
 
     def _open(self, name: str) -> Checkpoint:
         used = [name, *self._used]
         of_steps = [other for other in (*used, *self._earlier) if other != CHECKPOINT_STEP]
         if of_steps and CHECKPOINT_STEP in used:
-            self._run.fail_fatally(
-                "each step has its own checkpoint, so a job cannot use checkpoints both inside and"
-                " outside steps. Read and save the checkpoint in the same step, and return the"
-                " cursor from it"
-            )
+            self._refuse_mixed()
         # In 1.0.0-rc3, steps saved under the handler's name. So does perform()'s option.
         source = CHECKPOINT_STEP if of_steps == [name] else name
         return Checkpoint(self._run, name, self._earlier.get(source))

@@ -260,7 +260,7 @@ class Job[P = Any]:
         run = self._run
         if run.in_middleware and run.scopes.current_step is None:
             return as_stored(run.saved_steps.get(CHECKPOINT_STEP))
-        return run.checkpoints.current.read()
+        return run.checkpoints.use("read").read()
 
     def save_checkpoint(self, value: object) -> Any:
         """Overwrites the current step's checkpoint, or outside a step the handler's.
@@ -288,7 +288,7 @@ class Job[P = Any]:
                 " convert them back when you read job.checkpoint"
             ) from None
         check_not_reserved(text, "checkpoint")
-        checkpoint = self._run.checkpoints.current
+        checkpoint = self._run.checkpoints.use("save")
 
         async def save() -> None:
             await self._run.store_checkpoint(checkpoint, text)

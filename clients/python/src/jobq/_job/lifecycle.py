@@ -93,7 +93,7 @@ class Lifecycle(abc.ABC):
         self._is_looping = False
         self._step_failed = False  # a step has raised since the last wait
         self._is_waiting = False
-        self._handler_thread = 0  # the ID of a sync handler's thread
+        self._handler_thread = 0  # the ID of the thread that has called the handler
         # Cancels an async handler at its next await, and the task that it would cancel.
         self._pending_interrupt: tuple[asyncio.Handle, asyncio.Task[Any] | None] | None = None
         self._listeners: tuple[Callable[[], object], ...] = ()  # see _until()
@@ -151,6 +151,7 @@ class Lifecycle(abc.ABC):
 
     async def call_handler_async[T](self, handler: Callable[..., Awaitable[T]], *args: Any) -> T:
         """Like `call_handler`, but for an async handler."""
+        self._handler_thread = threading.get_ident()
         if self.state == "failing":
             self._restart()
         try:
@@ -582,13 +583,18 @@ class Lifecycle(abc.ABC):
                 self._is_waiting = self.may_suspend = False
             self._notify()
 
-    def _check_thread(self) -> None:
-        """Rejects a wait from a thread that a running step has probably started.
+    @property
+    def caller_may_be_in_step(self) -> bool:
+        """Whether the caller has no step, but is in a thread that a running step may have started.
 
-        New threads don't inherit context variables, so that wait and step would deadlock.
+        New threads don't inherit context variables, so we cannot tell.
         """
         is_unknown = self.scopes.current is None and threading.get_ident() != self._handler_thread
-        if is_unknown and any(step.thread == self._handler_thread for step in self.scopes.running):
+        return is_unknown and any(s.thread == self._handler_thread for s in self.scopes.running)
+
+    def _check_thread(self) -> None:
+        """Rejects a wait that would deadlock with the step that has started its thread."""
+        if self.caller_may_be_in_step:
             self.fail_fatally(
                 "a job cannot wait while a step is running in another thread: wait in that step's"
                 " thread, or after the step has finished"
