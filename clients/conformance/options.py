@@ -82,7 +82,9 @@ QUEUES = [
 ]
 
 STORED_JOBS = """
-    SELECT j.payload, j.name, j.priority, j.max_attempts, j.timeout, j.cost, j.headers, j.group_key,
+    SELECT j.payload, j.name, j.priority, j.max_attempts, j.timeout, j.cost, j.group_key,
+        CASE WHEN j.headers ? 'jobq_tags' THEN nullif(j.headers - 'jobq_tags', '{}')
+            ELSE j.headers END AS headers,
         j.group_lease, j.unique_key, j.batch::text, v.run_at, v.run_at - j.created AS delay,
         j.expires - j.created AS expires_in,
         (SELECT until - j.created FROM jobq_internal.unique_window WHERE job_id = j.id)

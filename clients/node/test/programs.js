@@ -144,7 +144,8 @@ const nodes = {
 			meanwhile,
 		];
 	},
-	continue: ({ job, suffix }, _, body) => job.continueAsNew([{ program: [body, suffix] }]),
+	continue: ({ job, suffix, isChild }, _, body) =>
+		job.continueAsNew([{ program: [body, suffix, isChild] }]),
 	async pages(context, value, label, count) {
 		const { job } = context;
 		const read = () => job.checkpoint && unpack(job.checkpoint);
@@ -162,8 +163,9 @@ async function sequence(context, first, body) {
 	return value;
 }
 
-async function runProgram(body, suffix, job, tx, isChild) {
-	const value = await sequence({ job, tx, suffix, run: { isAborted: false } }, null, body);
+async function runProgram(body, suffix, job, tx, isChild = false) {
+	const context = { job, tx, suffix, isChild, run: { isAborted: false } };
+	const value = await sequence(context, null, body);
 	return isChild ? pack(value) : value;
 }
 
