@@ -67,7 +67,7 @@ COPY --from=run /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # When the official image initializes a cluster, it copies postgresql.conf.sample and runs the
 # scripts in /docker-entrypoint-initdb.d. The TCP settings close an unreachable worker's session
 # within a minute, which unlocks its jobs.
-RUN printf '%s\n' "shared_preload_libraries = 'jobq'" \
+RUN printf '%s\n' "shared_preload_libraries = 'jobq'" 'max_worker_processes = 24' \
 		'tcp_keepalives_idle = 30' 'tcp_keepalives_interval = 10' 'tcp_keepalives_count = 3' \
 		'tcp_user_timeout = 60000' >>/usr/share/postgresql/postgresql.conf.sample \
 	&& mkdir -p /docker-entrypoint-initdb.d \

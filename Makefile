@@ -54,6 +54,8 @@ PGXS := $(wildcard $(shell $(PG_CONFIG) --pgxs 2>/dev/null))
 
 # Use -isystem so that our stricter warnings don't apply to the server headers.
 PG_CPPFLAGS = -Isrc -isystem $(INCLUDEDIR_SERVER)
+# Before glibc 2.34, timer_create() is in librt.
+SHLIB_LINK = $(filter -lrt,$(LIBS))
 # We write C23. Debian 12's GCC, which builds the packages for PostgreSQL 15, only knows it as gnu2x.
 # Disable two noisy warnings: SQL-callable functions take fcinfo whether they use it or not, and
 # loops compare int counters with the unsigned lengthof().

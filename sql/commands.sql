@@ -32,6 +32,36 @@ SELECT jobq.schedule_sql('nightly', '@yearly', 'SELECT 1', timezone => 'Asia/Tok
 SELECT jobq.schedule_sql('nightly', '@yearly', 'SELECT 2');
 SELECT jobq.schedule_sql('nightly', '@yearly', 'SELECT 3', on_conflict => 'keep');
 SELECT name, queue, command, search_path, timezone, state FROM jobq.schedules ORDER BY name;
+SELECT jobq.schedule('vacuum', '0 3 * * *', 'VACUUM');
+
+-- A new queue keeps 90 days, but only a day of completed runs if there are many.
+SELECT FROM jobq.schedule_sql('often', '30 seconds', 'SELECT', enabled => false, missed => 'skip');
+SELECT FROM jobq.schedule_sql('often', '30 seconds', 'SELECT 1');
+SELECT name, missed, keep_completed, keep_dead FROM jobq.schedules JOIN jobq.queues USING (queue)
+WHERE runs_commands ORDER BY 1;
+
+-- alter_schedule() changes only the timing, of any schedule.
+SELECT jobq.alter_schedule('digest');
+SELECT jobq.alter_schedule('missing', '@daily');
+SELECT jobq.alter_schedule('digest', 'at night');
+SELECT jobq.alter_schedule('digest', 'at 2001-01-01 10:00');
+SELECT jobq.alter_schedule('digest', 'at 2099-01-01 10:00') = '2099-01-01 10:00 UTC' AS moved;
+SELECT jobq.alter_schedule('digest', timezone => '+02:00') = '2099-01-01 08:00 UTC' AS moved;
+SELECT jobq.alter_schedule('nightly', '@daily');
+SELECT name, cron, next_run_at IS NOT NULL AS active, last_run FROM jobq.schedule_status;
+
+-- A command that has the key keeps its text.
+SELECT jobq.enqueue_sql('SELECT 1', unique_key => 'k') AS first \gset
+SELECT jobq.enqueue_sql('SELECT 2', unique_key => 'k') = :first AS same;
+SELECT command FROM jobq.commands;
+
+-- These calls succeed, but may not do what the caller expects.
+SET LOCAL search_path = "$user", later, public;
+SELECT FROM jobq.enqueue_sql('SELECT');
+RESET search_path;
+SELECT FROM jobq.alter_queue('sql.nightly', concurrency => 2), jobq.pause_queue('sql.often');
+SELECT FROM jobq.unschedule('often');
+SELECT FROM jobq.schedule_sql('often', '@yearly', 'SELECT');
 
 -- Only the server runs a command queue's jobs.
 SELECT * FROM jobq.dequeue('sql.nightly');

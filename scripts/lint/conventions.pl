@@ -501,7 +501,7 @@ sub events
 # should be a deliberate decision.
 sub interface
 {
-	my %most = (functions => 91, views => 16);
+	my %most = (functions => 92, views => 17);
 	my $script = join '', map { slurp($_) } glob 'src/sql/*.sql';
 	my $granted = join ' ', $script =~ /^GRANT SELECT ON ([^;]+) TO PUBLIC;/mg;
 	my %count = (

@@ -6,7 +6,8 @@
  * No job runs in a copy until it is adopted, because the jobs belong to the original. The copy also
  * contains the leases of the original's workers, which adopt() revokes without counting an attempt.
  * Their jobs become ready again, unless cancel() was called for them, in which case they finish.
- * The old fencing tokens are invalid in the copy, which starts a new token generation.
+ * The old fencing tokens are invalid in the copy, which starts a new token generation. A SQL
+ * command does use its attempt, as after a crash, because the copy may have some of its commits.
  *
  * A logical subscriber is a copy that is still receiving changes. Like a standby, it rejects local
  * changes, because the original would never see them.
@@ -24,13 +25,14 @@
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 
-#include "admin/role_commands.h"
+#include "admin/role_ddl.h"
 #include "admin/schema_usage.h"
 #include "base/counters.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "jobs/claims/expired_lease.h"
 #include "jobs/groups/group_lease.h"
 #include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
@@ -81,7 +83,7 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 		group_lease_finish_release(&release);
 }
 
-/* Delete every lease in the database and requeue its jobs. */
+/* Delete every lease in the database. Requeue its jobs, or fail its command. */
 static void
 revoke_all_leases(void)
 {
@@ -97,10 +99,16 @@ revoke_all_leases(void)
 	job = store_create_slot(tables.job);
 	while (store_full_scan_next(scan, slot))
 	{
+		QueueInfo *queue;
+
 		CHECK_FOR_INTERRUPTS();
 		store_lease_read(slot, lease);
-		if (store_lease_lock(table, lease, LEASE_EXCLUSIVE, true) == TM_Ok &&
-			store_delete(table, &lease->tid, true) == TM_Ok)
+		queue = queue_by_id(lease->queue_id);
+		if (queue && queue->commands)
+			expired_lease_reclaim(table, lease, expired_lease_lock_orphans(table, lease, 1, NULL),
+								  NULL);
+		else if (store_lease_lock(table, lease, LEASE_EXCLUSIVE, true) == TM_Ok &&
+				 store_delete(table, &lease->tid, true) == TM_Ok)
 			requeue_jobs(&tables, job, lease);
 	}
 	store_full_scan_end(scan);

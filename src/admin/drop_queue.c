@@ -31,6 +31,7 @@
 #include "admin/queues.h"
 #include "admin/schema_usage.h"
 #include "base/args.h"
+#include "base/names.h"
 #include "base/subtransaction.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
@@ -190,6 +191,22 @@ delete_schedules(int32 queue_id)
 	(void) spi_run(&schedules, &value, NULL);
 	value = spi_value(0, 1, &isnull);
 	(void) spi_run(&runs, &value, NULL);
+}
+
+/* Delete the runs that an unscheduled command has left behind. Requires spi_begin(). */
+static void
+delete_unscheduled_runs(const QueueInfo *queue)
+{
+	static SpiStatement runs = {
+		.sql = "DELETE FROM jobq_internal.schedule_run WHERE schedule = $1"
+			   " AND NOT EXISTS (SELECT FROM jobq_internal.schedule WHERE name = $1)",
+		.expected = SPI_OK_DELETE,
+		.force_index_scan = true,
+		.nargs = 1,
+		.argtypes = {TEXTOID}};
+	Datum name = CStringGetTextDatum(queue->name + strlen(JOBQ_COMMAND_QUEUE_PREFIX));
+
+	(void) spi_run(&runs, &name, NULL);
 }
 
 /*
@@ -613,6 +630,8 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 		delete_schedules(queue_id);
 	else
 		check_no_schedules(name, queue_id);
+	if (queue->commands == COMMANDS_SCHEDULED)
+		delete_unscheduled_runs(queue);
 	delete_grants(queue_id);
 	if (PG_GETARG_BOOL(1))
 		check_not_dead_letter_queue(name, queue_id); /* fail before interrupting any handlers */

@@ -159,6 +159,7 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	function = lookup_handler_function(function_name);
 	(void) handler_validate_function(function, GetUserId(), function_name);
 	role_session_check_access(GetUserId());
+	role_session_check_search_path();
 	signature = function_signature(function);
 
 	xact_call_begin(db);

@@ -38,6 +38,7 @@
 #include "jobs/cancel.h"
 #include "jobs/claims/late_completion.h"
 #include "jobs/event_buffer.h"
+#include "jobs/job_command.h"
 #include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
@@ -379,11 +380,15 @@ update_job_row(JobAdminState *admin, const JobChanges *change)
 	return slot;
 }
 
-/* Raise 42501 or JQ004 unless the current user can give one of the queue's jobs this payload. */
+/* Raise 42501, 55000 or JQ004 unless the current user can give this payload to a job. */
 static void
-check_new_payload(QueueInfo *queue, const Jsonb *payload)
+check_new_payload(QueueInfo *queue, TupleTableSlot *job, int headers_column, const Jsonb *payload)
 {
+	NullableDatum headers;
+
+	headers.value = slot_datum(job, headers_column, &headers.isnull);
 	privileges_require_command_role(queue, "change a payload");
+	job_command_check_new_payload(queue, headers);
 	queue_check_json(queue, payload, "payload");
 }
 
@@ -425,7 +430,7 @@ alter_dead_job(JobAdminState *admin, int64 id, const JobChanges *change)
 			 */
 			slot->tts_isnull[Anum_dead_letter_token - 1] = true;
 			if (change->payload && queue)
-				check_new_payload(queue, change->payload);
+				check_new_payload(queue, row, Anum_dead_letter_headers, change->payload);
 			if (change->priority)
 				slot_set(slot, Anum_dead_letter_priority, Int16GetDatum((int16) *change->priority));
 			if (change->max_attempts)
@@ -476,7 +481,7 @@ alter_waiting_job(JobAdminState *admin, const JobChanges *change)
 	int64 delay;
 
 	if (change->payload)
-		check_new_payload(admin->queue, change->payload);
+		check_new_payload(admin->queue, admin->job_slot, Anum_job_headers, change->payload);
 	if (change->run_at)
 		check_starts_before_expiry(admin->job_slot, *change->run_at);
 	if (change->run_at && location->suspended)

@@ -43,6 +43,7 @@
 #include "jobs/claims/rate.h"
 #include "jobs/groups/group_lock.h"
 #include "jobs/groups/group_recheck.h"
+#include "shmem/command_slots.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
@@ -118,12 +119,6 @@ queue_id_by_name(const text *name)
 	bool isnull;
 
 	return spi_run(&query, &value, NULL) ? DatumGetInt32(spi_value(0, 1, &isnull)) : 0;
-}
-
-static text *
-optional_text_arg(FunctionCallInfo fcinfo, int argno)
-{
-	return PG_ARGISNULL(argno) ? NULL : PG_GETARG_TEXT_PP(argno);
 }
 
 /* Get a text argument, raising 22004 if it is null. */
@@ -563,6 +558,23 @@ alter_queue_internal(const text *name, const QueueSettings *specified,
 		group_recheck_after_commit(queue_by_name(name));
 }
 
+/* Tell the user if a command queue cannot reach the concurrency that they have asked for. */
+static void
+report_command_concurrency(const QueueInfo *queue, const QueueSettings *specified)
+{
+	bool is_scheduled = queue->commands == COMMANDS_SCHEDULED;
+	int limit;
+
+	if (!queue->commands || specified->isnull[SETTING_CONCURRENCY])
+		return;
+	limit = is_scheduled ? 1 : command_slot_capacity().one_off_limit;
+	if (DatumGetInt32(specified->value[SETTING_CONCURRENCY]) > limit)
+		ereport(NOTICE, (errmsg("queue \"%s\" can run at most %d of its commands at a time",
+								queue->name, limit),
+						 is_scheduled ? errdetail("A scheduled command's runs never overlap.")
+									  : errhint("%s", command_slot_advice())));
+}
+
 /*
  * Return true if applying these settings would change the existing queue. Acquires no locks.
  *
@@ -755,6 +767,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	lock_for_settings(name, &specified);
 	alter_queue_internal(name, &specified, dead_letter_queue, reset);
 	xact_call_end(false);
+	report_command_concurrency(queue_by_name(name), &specified);
 	PG_RETURN_VOID();
 }
 

@@ -37,6 +37,7 @@
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 #include "jobs/groups/group_lease.h"
+#include "jobs/job_command.h"
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
 #include "jobs/workflows/outcome.h"
@@ -302,7 +303,17 @@ restore_dead_job(RedriveState *state, TupleTableSlot *dead)
 	return job;
 }
 
-/* Try to redrive one dead letter, incrementing state->nredriven on success. */
+static bool
+is_obsolete(RedriveState *state, TupleTableSlot *dead)
+{
+	return job_command_is_obsolete(state->queue,
+								   DatumGetInt64(slot_value(dead, Anum_dead_letter_id)));
+}
+
+/*
+ * Try to redrive one dead letter, incrementing state->nredriven on success. Raises 55000 for a
+ * command that could only fail again, and would lose its error.
+ */
 static void
 redrive_row(RedriveState *state, TupleTableSlot *dead)
 {
@@ -310,6 +321,13 @@ redrive_row(RedriveState *state, TupleTableSlot *dead)
 	TupleTableSlot *job;
 
 	CHECK_FOR_INTERRUPTS();
+	if (is_obsolete(state, dead))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot retry job " INT64_FORMAT " because its command has since been "
+						"unscheduled or given to another role",
+						DatumGetInt64(slot_value(dead, Anum_dead_letter_id))),
+				 errhint("Start a new run with jobq.run_schedule().")));
 	job = restore_dead_job(state, dead);
 	if (job)
 	{
@@ -343,7 +361,7 @@ redrive_oldest(RedriveState *state)
 	{
 		CHECK_FOR_INTERRUPTS();
 		/* Restarting a workflow outdates its dead children, which the scan's snapshot misses. */
-		if (slot_bool(scan.slot, Anum_dead_letter_outdated) ||
+		if (slot_bool(scan.slot, Anum_dead_letter_outdated) || is_obsolete(state, scan.slot) ||
 			(state->discard_steps &&
 			 !table_tuple_satisfies_snapshot(state->dead_table->rel, scan.slot, SnapshotSelf)))
 			continue;

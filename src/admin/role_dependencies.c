@@ -64,11 +64,10 @@ typedef struct TableWithRowOwners
 	const char *condition; /* selects the rows that block DROP ROLE */
 } TableWithRowOwners;
 
-/* A queue for one-off commands counts only while it has jobs; see role_commands_check_drop(). */
-static const TableWithRowOwners owned_tables[] = {
-	{"queue", "owner", "commands IS DISTINCT FROM 'o'"},
-	{"schedule", "owner", "true"},
-	{"handler", "role", "handler <> ''"}};
+/* A command queue counts only through its schedule or its jobs; see role_ddl_check_drop(). */
+static const TableWithRowOwners owned_tables[] = {{"queue", "owner", "commands IS NULL"},
+												  {"schedule", "owner", "true"},
+												  {"handler", "role", "handler <> ''"}};
 
 static Oid
 get_row_type(const TableWithRowOwners *table)

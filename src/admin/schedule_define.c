@@ -31,26 +31,19 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-/*
- * Parameter numbers for the SQL statements in this file: first the arguments of schedule() that
- * precede the job options, then the values that we compute.
- */
+/* Parameter numbers for the SQL statements in this file. */
 enum
 {
-	ARG_NAME,
-	ARG_CRON,
-	ARG_QUEUE,
-	ARG_PAYLOAD,
-	ARG_TIMEZONE,
-	ARG_MISSED,
-	ARG_OVERLAP,
-	ARG_JITTER,
-	ARG_ENABLED,
-	ARG_ON_CONFLICT,
-	FIRST_OPTION_ARG,
-
-	/* The SQL statements don't use on_conflict, so its position is reused for the owner. */
-	PARAM_OWNER = ARG_ON_CONFLICT,
+	PARAM_NAME,
+	PARAM_CRON,
+	PARAM_QUEUE,
+	PARAM_PAYLOAD,
+	PARAM_TIMEZONE,
+	PARAM_MISSED,
+	PARAM_OVERLAP,
+	PARAM_JITTER,
+	PARAM_DECLARED_ENABLED,
+	PARAM_OWNER,
 	PARAM_OPTIONS,
 	PARAM_ENABLED,
 	PARAM_NEXT_RUN,
@@ -59,30 +52,23 @@ enum
 	NUM_PARAMS
 };
 
-/* An argument of schedule() that is stored in schedule.options and passed on to enqueue(). */
+/* A numeric job option, which is stored in schedule.options and passed on to enqueue(). */
 typedef struct JobOption
 {
-	const char *argname;
-	const char *key; /* the argument's name in enqueue() */
+	const char *name;
 	Oid type;
-	int64 min; /* for an integer, or an interval in microseconds */
-	int64 max; /* likewise, or the length of a text in bytes */
+	int64 min; /* for an interval, in microseconds */
+	int64 max;
 } JobOption;
 
-/* The arguments of schedule() from FIRST_OPTION_ARG on, in order. */
+/* Both schedule() and schedule_sql() take these arguments in this order, and then "headers". */
 static const JobOption job_options[] = {
-	{"job_name", "name", TEXTOID, 0, JOBQ_MAX_NAME},
-	{"priority", "priority", INT4OID, PG_INT16_MIN, PG_INT16_MAX},
-	{"expires_in", "expires_in", INTERVALOID, 1000, JOBQ_MAX_DELAY_USECS},
-	{"max_attempts", "max_attempts", INT4OID, 1, JOBQ_MAX_ATTEMPTS},
-	{"timeout", "timeout", INTERVALOID, 1000, JOBQ_MAX_DELAY_USECS},
-	{"cost", "cost", INT4OID, 0, PG_INT32_MAX},
-	{"headers", "headers", JSONBOID, 0, 0},
-	{"group_key", "group_key", TEXTOID, 0, JOBQ_MAX_NAME},
+	{"priority", INT4OID, PG_INT16_MIN, PG_INT16_MAX},
+	{"expires_in", INTERVALOID, 1000, JOBQ_MAX_DELAY_USECS},
+	{"max_attempts", INT4OID, 1, JOBQ_MAX_ATTEMPTS},
+	{"timeout", INTERVALOID, 1000, JOBQ_MAX_DELAY_USECS},
+	{"cost", INT4OID, 0, PG_INT32_MAX},
 };
-
-StaticAssertDecl(FIRST_OPTION_ARG + lengthof(job_options) == NUM_SCHEDULE_ARGS,
-				 "NUM_SCHEDULE_ARGS must match the arguments of schedule()");
 
 /* Columns that are set from the arguments, and the matching parameters. */
 #define SCHEDULE_COLUMNS_SQL                                                                     \
@@ -91,15 +77,12 @@ StaticAssertDecl(FIRST_OPTION_ARG + lengthof(job_options) == NUM_SCHEDULE_ARGS,
 #define SCHEDULE_PARAMS_SQL "$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11"
 #define UNIQUE_KEY_SQL SCHEDULE_KEY_SQL("$1")
 
-/* The parsed arguments of schedule(). */
+/* A validated request, as parameters for the SQL statements. */
 typedef struct ScheduleDefinition
 {
+	const ScheduleRequest *request;
 	Datum values[NUM_PARAMS];
 	char nulls[NUM_PARAMS];
-	CronExpr expr;
-	pg_tz *tz;
-	OnConflict on_conflict;
-	bool is_command; /* is this for schedule_sql()? */
 } ScheduleDefinition;
 
 /* Information about an existing schedule with the same name. */
@@ -134,18 +117,14 @@ set_param(ScheduleDefinition *def, int position, Datum value)
 }
 
 /*
- * Get a text argument that must match one of the choices, defaulting to the first if it is null.
- * Raises 22023 for any other value.
+ * Return a value that must be one of the choices, or the first of them if it is NULL. Raises 22023
+ * for any other value.
  */
 static const char *
-get_enum_arg(FunctionCallInfo fcinfo, int argno, const char *argname, const char *const *choices,
-			 const char *hint)
+check_choice(const text *given, const char *argname, const char *const *choices, const char *hint)
 {
-	char *value;
+	const char *value = given ? text_to_cstring(given) : choices[0];
 
-	if (PG_ARGISNULL(argno))
-		return choices[0];
-	value = text_to_cstring(PG_GETARG_TEXT_PP(argno));
 	for (int i = 0; choices[i]; i++)
 		if (strcmp(value, choices[i]) == 0)
 			return choices[i];
@@ -167,93 +146,95 @@ format_interval(Datum interval)
 	return result;
 }
 
-/* Validate job_options[], and return the value for schedule.options. Raises 22023 or JQ004. */
-static Jsonb *
-parse_job_options(FunctionCallInfo fcinfo, QueueInfo *queue)
+/* Return the "jitter" argument, or NULL. Raises 22023 if it is out of range. */
+Interval *
+schedule_read_jitter(FunctionCallInfo fcinfo, int argno)
+{
+	(void) arg_interval(fcinfo, argno, "jitter", 0, 0, JOBQ_MAX_LEASE_USECS);
+	return PG_ARGISNULL(argno) ? NULL : PG_GETARG_INTERVAL_P(argno);
+}
+
+static void
+push_optional_text(JsonbInState *state, const char *key, const text *value)
+{
+	if (value)
+		jsonb_push_string(state, key, text_to_cstring(value));
+	else
+		jsonb_push_json(state, key, NULL);
+}
+
+/*
+ * Set the request's headers and options from job_options[], which start at argument argno, and from
+ * its job_name and group_key. Raises 22023 for an invalid argument.
+ */
+void
+schedule_read_job_options(FunctionCallInfo fcinfo, int argno, ScheduleRequest *request)
 {
 	JsonbInState state = {0};
 
 	jsonb_push(&state, WJB_BEGIN_OBJECT);
-	for (int i = 0; i < lengthof(job_options); i++)
+	for (int i = 0; i < lengthof(job_options); i++, argno++)
 	{
 		const JobOption *option = &job_options[i];
-		const char *argname = option->argname;
-		int argno = FIRST_OPTION_ARG + i;
 
 		if (arg_is_null(fcinfo, argno))
-			jsonb_push_json(&state, option->key, NULL);
-		else if (option->type == TEXTOID)
-			jsonb_push_string(&state, option->key,
-							  text_to_cstring(arg_text(fcinfo, argno, argname, option->max)));
+			jsonb_push_json(&state, option->name, NULL);
 		else if (option->type == INT4OID)
-			jsonb_push_number(&state, option->key,
-							  arg_int32_range(fcinfo, argno, argname, 0, option->min, option->max));
-		else if (option->type == INTERVALOID)
-		{
-			(void) arg_interval(fcinfo, argno, argname, 0, option->min, option->max);
-			jsonb_push_string(&state, option->key, format_interval(PG_GETARG_DATUM(argno)));
-		}
-		else if (option->type == JSONBOID)
-		{
-			Jsonb *object = arg_json_object(fcinfo, argno, argname);
-
-			queue_check_json(queue, object, argname);
-			jsonb_push_json(&state, option->key, object);
-		}
+			jsonb_push_number(
+				&state, option->name,
+				arg_int32_range(fcinfo, argno, option->name, 0, option->min, option->max));
 		else
-			elog(ERROR, "schedule option \"%s\" has unsupported type %u", argname, option->type);
+		{
+			(void) arg_interval(fcinfo, argno, option->name, 0, option->min, option->max);
+			jsonb_push_string(&state, option->name, format_interval(PG_GETARG_DATUM(argno)));
+		}
 	}
-	return jsonb_push_finish(&state, WJB_END_OBJECT);
+	request->headers = arg_json_object(fcinfo, argno, "headers");
+	jsonb_push_json(&state, "headers", request->headers);
+	push_optional_text(&state, "name", request->job_name);
+	push_optional_text(&state, "group_key", request->group_key);
+	request->options = jsonb_push_finish(&state, WJB_END_OBJECT);
 }
 
-/* Validate all arguments and fill in *def. */
+/* Validate the rest of a request, which includes looking up its queue, and fill in *def. */
 static void
-parse_schedule_args(FunctionCallInfo fcinfo, ScheduleDefinition *def)
+build_definition(const ScheduleRequest *request, ScheduleDefinition *def)
 {
 	static const char *const missed_choices[] = {"last", "skip", "all", NULL};
 	static const char *const overlap_choices[] = {"allow", "skip", NULL};
+	const char *missed = check_choice(request->missed, "missed", missed_choices,
+									  "Valid values are \"skip\", \"last\", and \"all\".");
+	const char *overlap = check_choice(request->overlap, "overlap", overlap_choices,
+									   "Valid values are \"allow\" and \"skip\".");
 	QueueInfo *queue;
 
-	memset(def->nulls, 'n', sizeof(def->nulls));
-	for (int i = 0; i < FIRST_OPTION_ARG; i++)
-		if (!PG_ARGISNULL(i))
-			set_param(def, i, PG_GETARG_DATUM(i));
-	def->on_conflict = arg_on_conflict(fcinfo, ARG_ON_CONFLICT, CONFLICT_REPLACE, false);
-	arg_not_null(fcinfo, ARG_NAME, "name");
-	(void) arg_text(fcinfo, ARG_NAME, "name", JOBQ_MAX_NAME);
-	schedule_parse_cron_args(fcinfo, ARG_CRON, ARG_TIMEZONE, &def->expr, &def->tz);
-	/*
-	 * Store the canonical zone name, except for numeric offsets, whose canonical form confusingly
-	 * shows both signs (such as "<+02>-02").
-	 */
-	if (pg_get_timezone_name(def->tz)[0] != '<')
-		set_param(def, ARG_TIMEZONE, CStringGetTextDatum(pg_get_timezone_name(def->tz)));
-	set_param(
-		def, ARG_MISSED,
-		CStringGetTextDatum(get_enum_arg(fcinfo, ARG_MISSED, "missed", missed_choices,
-										 "Valid values are \"skip\", \"last\", and \"all\".")));
-	set_param(def, ARG_OVERLAP,
-			  CStringGetTextDatum(get_enum_arg(fcinfo, ARG_OVERLAP, "overlap", overlap_choices,
-											   "Valid values are \"allow\" and \"skip\".")));
-	if (strcmp(TextDatumGetCString(def->values[ARG_OVERLAP]), "skip") == 0 &&
-		strcmp(TextDatumGetCString(def->values[ARG_MISSED]), "all") == 0)
+	if (strcmp(overlap, "skip") == 0 && strcmp(missed, "all") == 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("overlap 'skip' cannot be combined with missed 'all'"),
 				 errdetail("Every missed run after the first would be skipped as overlapping."),
 				 errhint("Use missed => 'last', or allow overlap and set a group_key to run "
 						 "the jobs one at a time.")));
-	set_param(def, ARG_ENABLED,
-			  BoolGetDatum(PG_ARGISNULL(ARG_ENABLED) || PG_GETARG_BOOL(ARG_ENABLED)));
-	set_param(def, PARAM_OWNER, CStringGetTextDatum(GetUserNameFromId(GetUserId(), false)));
-	queue = privileges_require_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
-	if (!def->is_command)
+	queue = privileges_require_queue(request->queue, PRIVILEGE_MANAGE);
+	if (!request->is_command)
 		queue_reject_commands(queue, "schedule jobs in");
-	set_param(def, ARG_QUEUE, Int32GetDatum(queue->id));
-	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
-	queue_check_json(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD), "payload");
-	(void) arg_interval(fcinfo, ARG_JITTER, "jitter", 0, 0, JOBQ_MAX_LEASE_USECS);
-	set_param(def, PARAM_OPTIONS, JsonbPGetDatum(parse_job_options(fcinfo, queue)));
+	queue_check_json(queue, request->payload, "payload");
+	queue_check_json(queue, request->headers, "headers");
+
+	def->request = request;
+	memset(def->nulls, 'n', sizeof(def->nulls));
+	set_param(def, PARAM_NAME, PointerGetDatum(request->name));
+	set_param(def, PARAM_CRON, PointerGetDatum(request->timing.cron));
+	set_param(def, PARAM_QUEUE, Int32GetDatum(queue->id));
+	set_param(def, PARAM_PAYLOAD, JsonbPGetDatum(request->payload));
+	set_param(def, PARAM_TIMEZONE, PointerGetDatum(request->timing.timezone));
+	set_param(def, PARAM_MISSED, CStringGetTextDatum(missed));
+	set_param(def, PARAM_OVERLAP, CStringGetTextDatum(overlap));
+	if (request->jitter)
+		set_param(def, PARAM_JITTER, IntervalPGetDatum(request->jitter));
+	set_param(def, PARAM_DECLARED_ENABLED, BoolGetDatum(request->enabled));
+	set_param(def, PARAM_OWNER, CStringGetTextDatum(GetUserNameFromId(GetUserId(), false)));
+	set_param(def, PARAM_OPTIONS, JsonbPGetDatum(request->options));
 }
 
 /*
@@ -263,7 +244,7 @@ parse_schedule_args(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 static void
 check_can_redefine(const ScheduleDefinition *def, Oid role)
 {
-	Datum name = def->values[ARG_NAME];
+	Datum name = def->values[PARAM_NAME];
 	int32 queue_id = schedule_get_queue_id(name);
 	QueueInfo *queue;
 
@@ -274,12 +255,12 @@ check_can_redefine(const ScheduleDefinition *def, Oid role)
 		schedule_permission_error(
 			name, "A schedule with this name already exists on a queue that you do not "
 				  "manage. Choose a different name.");
-	if (def->is_command != (queue && queue->commands))
-		ereport(ERROR,
-				(errcode(ERRCODE_DUPLICATE_OBJECT),
-				 errmsg("schedule \"%s\" already exists, and was created by %s()",
-						TextDatumGetCString(name), def->is_command ? "schedule" : "schedule_sql"),
-				 errhint("Choose a different name, or call jobq.unschedule() first.")));
+	if (def->request->is_command != (queue && queue->commands))
+		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+						errmsg("schedule \"%s\" already exists, and was created by %s()",
+							   TextDatumGetCString(name),
+							   def->request->is_command ? "schedule" : "schedule_sql"),
+						errhint("Choose a different name, or call jobq.unschedule() first.")));
 }
 
 /*
@@ -307,14 +288,13 @@ find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old
 	static SpiStatement query = SCHEDULE_STATEMENT(FIND_EXISTING_SQL, SPI_OK_SELECT);
 	static SpiStatement find_locked =
 		SCHEDULE_STATEMENT(FIND_EXISTING_SQL " FOR UPDATE", SPI_OK_SELECT);
-	Datum name = def->values[ARG_NAME];
+	Datum name = def->values[PARAM_NAME];
 	SpiScope scope;
 	bool isnull;
 	bool exists;
 
-	*old = (ExistingSchedule) {.enabled = DatumGetBool(def->values[ARG_ENABLED]),
-							   .next_run = DT_NOEND,
-							   .last_run = DT_NOBEGIN};
+	*old = (ExistingSchedule) {
+		.enabled = def->request->enabled, .next_run = DT_NOEND, .last_run = DT_NOBEGIN};
 	spi_begin(&scope);
 	if (lock)
 		schedule_lock(name);
@@ -330,7 +310,7 @@ find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old
 		old->version = DatumGetInt64(spi_value(0, 6, &isnull));
 	}
 	spi_end(&scope);
-	if (exists && def->on_conflict == CONFLICT_ERROR)
+	if (exists && def->request->on_conflict == CONFLICT_ERROR)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("schedule \"%s\" already exists", TextDatumGetCString(name)),
 						errhint("Use on_conflict => 'keep' to leave the existing schedule "
@@ -340,14 +320,11 @@ find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old
 
 /*
  * Return the schedule's next run time, or DT_NOEND if it is disabled or is an unchanged one-time
- * schedule that has already run. A run that was already due under the old definition is kept.
- * Raises 22023 if the new definition has no future runs.
+ * schedule that has already run. Raises 22023 if the new definition has no future runs.
  */
 static TimestampTz
 choose_next_run(const ScheduleDefinition *def, const ExistingSchedule *old)
 {
-	TimestampTz next;
-
 	if (!old->enabled)
 		return DT_NOEND;
 	/*
@@ -356,15 +333,28 @@ choose_next_run(const ScheduleDefinition *def, const ExistingSchedule *old)
 	 */
 	if (old->timing_unchanged)
 		return old->next_run;
-	if (schedule_compute_next_run(&def->expr, def->tz, clock_now(), old->last_run, &next))
-		return old->next_run <= clock_now() ? old->next_run : next;
-	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					errmsg("schedule time \"%s\" is in the past or more than 100 years in the "
-						   "future",
-						   TextDatumGetCString(def->values[ARG_CRON])),
-					errdetail("The schedule's time zone is \"%s\".",
-							  TextDatumGetCString(def->values[ARG_TIMEZONE])),
-					errhint("To run a job immediately, use jobq.enqueue().")));
+	return schedule_choose_next_run(&def->request->timing, old->next_run, old->last_run);
+}
+
+/*
+ * Deal with the runs that an unscheduled command has left under a new schedule's name. A command
+ * has the same queue, and continues them. Any other schedule starts afresh.
+ */
+static void
+inherit_or_delete_runs(ScheduleDefinition *def)
+{
+	static SpiStatement inherit = SCHEDULE_STATEMENT(
+		"UPDATE jobq_internal.schedule SET (last_job, last_outcome) = (SELECT job_id, outcome"
+		" FROM jobq_internal.schedule_run WHERE schedule = $1 AND outcome = 'enqueued'"
+		" ORDER BY instant DESC LIMIT 1) WHERE name = $1",
+		SPI_OK_UPDATE);
+	static SpiStatement delete_runs = SCHEDULE_STATEMENT(
+		"DELETE FROM jobq_internal.schedule_run WHERE schedule = $1", SPI_OK_DELETE);
+
+	if (def->request->is_command)
+		(void) spi_run_standalone(&inherit, def->values, def->nulls);
+	else if (spi_run_standalone(&delete_runs, def->values, def->nulls) > 0)
+		scheduler_request_task(TASK_DROP_COMMAND_QUEUES, DT_NOBEGIN);
 }
 
 /*
@@ -424,40 +414,44 @@ write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz
 
 /* Raise 22023 if the schedule has no job_name, but is named after one of its queue's handlers. */
 static void
-check_job_name(FunctionCallInfo fcinfo, const ScheduleDefinition *def, bool lock)
+check_job_name(const ScheduleDefinition *def, bool lock)
 {
-	if (!def->is_command && arg_is_null(fcinfo, FIRST_OPTION_ARG))
-		schedule_name_check_handlers(DatumGetInt32(def->values[ARG_QUEUE]),
-									 PG_GETARG_TEXT_PP(ARG_NAME), lock);
+	if (!def->request->is_command && def->request->job_name == NULL)
+		schedule_name_check_handlers(DatumGetInt32(def->values[PARAM_QUEUE]), def->request->name,
+									 lock);
 }
 
 /*
- * Create or update a schedule from the arguments of schedule(). Sets *next to its next run time, or
- * DT_NOEND if there is none. Returns false if on_conflict has kept an existing schedule.
+ * Create or update a schedule. Sets *next to its next run time, or DT_NOEND if there is none.
+ * Returns false if on_conflict has kept an existing schedule.
  */
 bool
-schedule_define(DbSlot *db, FunctionCallInfo fcinfo, bool is_command, TimestampTz *next)
+schedule_define(DbSlot *db, const ScheduleRequest *request, TimestampTz *next)
 {
-	ScheduleDefinition def = {.is_command = is_command};
+	ScheduleDefinition def;
 	ExistingSchedule old;
+	bool exists;
 	bool is_kept;
 
-	parse_schedule_args(fcinfo, &def);
-	is_kept = find_existing_schedule(&def, false, &old) && def.on_conflict == CONFLICT_KEEP;
+	build_definition(request, &def);
+	is_kept = find_existing_schedule(&def, false, &old) && request->on_conflict == CONFLICT_KEEP;
 	*next = is_kept ? DT_NOEND : old.next_run;
 	if (is_kept)
 		return false;
-	check_job_name(fcinfo, &def, false);
+	check_job_name(&def, false);
 	if (old.unchanged)
 		return true;
 	xact_call_begin(db);
-	queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* prevent a concurrent drop */
-	parse_schedule_args(fcinfo, &def); /* recheck: the name may now refer to another queue */
-	check_job_name(fcinfo, &def, true);
-	is_kept = find_existing_schedule(&def, true, &old) && def.on_conflict == CONFLICT_KEEP;
+	queue_lock_name(request->queue, ShareLock); /* prevent a concurrent drop */
+	build_definition(request, &def); /* recheck: the name may now refer to another queue */
+	check_job_name(&def, true);
+	exists = find_existing_schedule(&def, true, &old);
+	is_kept = exists && request->on_conflict == CONFLICT_KEEP;
 	*next = is_kept ? DT_NOEND : choose_next_run(&def, &old);
 	if (!is_kept)
 		write_schedule(&def, &old, *next);
+	if (!exists)
+		inherit_or_delete_runs(&def);
 	xact_call_end(false);
 	return !is_kept;
 }
@@ -478,9 +472,31 @@ PG_FUNCTION_INFO_V1(jobq_schedule);
 Datum
 jobq_schedule(PG_FUNCTION_ARGS)
 {
+	DbSlot *db = check_call_allowed("schedule", CALL_WRITES);
+	ScheduleRequest request = {0};
 	TimestampTz next;
 
-	(void) schedule_define(check_call_allowed("schedule", CALL_WRITES), fcinfo, false, &next);
+	arg_not_null(fcinfo, 0, "name");
+	request.name = arg_text(fcinfo, 0, "name", JOBQ_MAX_NAME);
+	request.timing =
+		schedule_parse_timing(optional_text_arg(fcinfo, 1), optional_text_arg(fcinfo, 4));
+	arg_not_null(fcinfo, 2, "queue");
+	request.queue = PG_GETARG_TEXT_PP(2);
+	arg_not_null(fcinfo, 3, "payload");
+	request.payload = PG_GETARG_JSONB_P(3);
+	request.missed = optional_text_arg(fcinfo, 5);
+	request.overlap = optional_text_arg(fcinfo, 6);
+	request.jitter = schedule_read_jitter(fcinfo, 7);
+	request.enabled = PG_ARGISNULL(8) || PG_GETARG_BOOL(8);
+	request.on_conflict = arg_on_conflict(fcinfo, 9, CONFLICT_REPLACE, false);
+	request.job_name = arg_text(fcinfo, 10, "job_name", JOBQ_MAX_NAME);
+	request.group_key = arg_text(fcinfo, 17, "group_key", JOBQ_MAX_NAME);
+	schedule_read_job_options(fcinfo, 11, &request);
+	if (queue_find(request.queue) == NULL && privileges_may_create_queue(GetUserId()))
+		queue_not_found_error_with_hint(
+			request.queue,
+			"Create it with jobq.create_queue(). To schedule SQL, call jobq.schedule_sql().");
+	(void) schedule_define(db, &request, &next);
 	if (TIMESTAMP_IS_NOEND(next))
 		PG_RETURN_NULL();
 	PG_RETURN_TIMESTAMPTZ(next);

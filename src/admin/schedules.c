@@ -84,19 +84,46 @@ schedule_lock(Datum name)
 }
 
 /*
- * Parse the cron expression and time zone arguments. Raises 22004 if the expression is null, and
- * 22023 if either is invalid.
+ * Parse a cron expression and a time zone, which defaults to UTC. Raises 22004 if the expression is
+ * NULL, and 22023 if either is invalid.
  */
-void
-schedule_parse_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg, CronExpr *expr,
-						 pg_tz **tz)
+ScheduleTiming
+schedule_parse_timing(text *cron, text *timezone)
 {
-	arg_not_null(fcinfo, cron_arg, "cron");
-	cron_parse(text_to_cstring(arg_text(fcinfo, cron_arg, "cron", MAX_CRON_LENGTH)), expr);
-	*tz = cron_lookup_timezone(
-		PG_ARGISNULL(timezone_arg)
-			? "UTC"
-			: text_to_cstring(arg_text(fcinfo, timezone_arg, "timezone", JOBQ_MAX_NAME)));
+	ScheduleTiming timing = {.cron = cron, .timezone = timezone};
+
+	if (cron == NULL)
+		arg_null_error("cron");
+	cron_parse(text_to_cstring(check_text_arg(cron, "cron", MAX_CRON_LENGTH)), &timing.expr);
+	timing.tz = cron_lookup_timezone(
+		timezone ? text_to_cstring(check_text_arg(timezone, "timezone", JOBQ_MAX_NAME)) : "UTC");
+	/*
+	 * Store the canonical zone name, except for numeric offsets, whose canonical form confusingly
+	 * shows both signs (such as "<+02>-02").
+	 */
+	if (pg_get_timezone_name(timing.tz)[0] != '<')
+		timing.timezone = cstring_to_text(pg_get_timezone_name(timing.tz));
+	return timing;
+}
+
+/*
+ * Return the next run time of a schedule whose timing is new. A run that was already due, at
+ * old_next_run, is kept. Raises 22023 if the new timing has no future runs.
+ */
+TimestampTz
+schedule_choose_next_run(const ScheduleTiming *timing, TimestampTz old_next_run,
+						 TimestampTz last_run)
+{
+	TimestampTz next;
+
+	if (schedule_compute_next_run(&timing->expr, timing->tz, clock_now(), last_run, &next))
+		return old_next_run <= clock_now() ? old_next_run : next;
+	ereport(ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("schedule time \"%s\" is in the past or more than 100 years in the future",
+					text_to_cstring(timing->cron)),
+			 errdetail("The schedule's time zone is \"%s\".", text_to_cstring(timing->timezone)),
+			 errhint("To run a job immediately, use jobq.enqueue().")));
 }
 
 /*
@@ -154,8 +181,104 @@ lock_schedule_if_permitted(Datum name, Oid role)
 }
 
 /*
+ * Look up and lock the schedule named by the first SQL argument. The caller must finish with
+ * spi_end() and xact_call_end().
+ *
+ * Raises 42704 if the schedule does not exist or the user has no privilege on its queue, and 42501
+ * if the user does not manage that queue.
+ */
+void
+schedule_begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope,
+					  LockedSchedule *schedule)
+{
+	static SpiStatement query = {
+		.sql = "SELECT paused, enabled, next_run, last_run, cron, timezone, version,"
+			   " enabled AND next_run IS NULL AND NOT finished, queue_id"
+			   " FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1"
+			   " FOR UPDATE",
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
+		.nargs = 1,
+		.argtypes = {TEXTOID}};
+	bool isnull;
+
+	arg_not_null(fcinfo, 0, "name");
+	schedule->name = PointerGetDatum(PG_GETARG_TEXT_PP(0));
+	xact_call_begin(db);
+	spi_begin(scope);
+	if (!lock_schedule_if_permitted(schedule->name, scope->userid) ||
+		spi_run(&query, &schedule->name, NULL) == 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("schedule \"%s\" does not exist", TextDatumGetCString(schedule->name)),
+				 errhint("Check the name in the jobq.schedules view.")));
+	schedule->enabled = DatumGetBool(spi_value(0, 2, &isnull));
+	schedule->next_run = DatumGetTimestampTz(spi_value(0, 3, &isnull));
+	schedule->has_next_run = !isnull;
+	schedule->last_run = DatumGetTimestampTz(spi_value(0, 4, &isnull));
+	if (isnull)
+		schedule->last_run = DT_NOBEGIN;
+	schedule->cron = TextDatumGetCString(spi_value(0, 5, &isnull));
+	schedule->timezone = TextDatumGetCString(spi_value(0, 6, &isnull));
+	schedule->version = DatumGetInt64(spi_value(0, 7, &isnull));
+	schedule->broken = DatumGetBool(spi_value(0, 8, &isnull));
+	schedule->paused = DatumGetBool(spi_value(0, 1, &isnull));
+	schedule->queue_id = DatumGetInt32(spi_value(0, 9, &isnull));
+}
+
+/*
+ * Trim a schedule's history to the latest 100 runs, after the caller has added nadded runs. We stop
+ * after deleting nadded rows, because looking for more would scan all the dead tuples. The caller
+ * must have called spi_begin() and locked the given version of the schedule row.
+ */
+void
+schedule_trim_runs(Datum name, int64 version, int nadded)
+{
+	static SpiStatement trim = {
+		.sql = "WITH old AS (DELETE FROM jobq_internal.schedule_run WHERE ctid = ANY (ARRAY("
+			   "SELECT ctid FROM jobq_internal.schedule_run WHERE schedule = $1"
+			   " ORDER BY instant DESC OFFSET 100 LIMIT $3)) RETURNING job_id)"
+			   " UPDATE jobq_internal.schedule SET has_old_jobs = true"
+			   " WHERE name = $1 AND version = $2 AND NOT has_old_jobs AND EXISTS (SELECT FROM old"
+			   " WHERE (SELECT true FROM jobq_internal.job WHERE id = old.job_id)"
+			   " OR (SELECT true FROM jobq_internal.dead_letter WHERE id = old.job_id))",
+		.expected = SPI_OK_UPDATE,
+		.force_index_scan = true,
+		.nargs = 3,
+		.argtypes = {TEXTOID, INT8OID, INT4OID}};
+	Datum values[] = {name, Int64GetDatum(version), Int32GetDatum(nadded)};
+
+	(void) spi_run(&trim, values, NULL);
+}
+
+/*
+ * Record a manual run or change in schedule_run, along with the user who requested it.
+ * job_id is 0 if no job was enqueued. The caller must have called spi_begin() and incremented the
+ * schedule's version.
+ */
+static void
+record_manual_action(const LockedSchedule *schedule, const SpiScope *scope, TimestampTz now,
+					 const char *outcome, int64 job_id)
+{
+	static SpiStatement insert_run = {
+		.sql = "INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, job_id,"
+			   " detail) VALUES ($1, $2, $3, $2, nullif($4, 0), $5)",
+		.expected = SPI_OK_INSERT,
+		.nargs = 5,
+		.argtypes = {TEXTOID, TIMESTAMPTZOID, TEXTOID, INT8OID, TEXTOID}};
+	const char *actor = describe_actor(scope->userid);
+	Datum values[] = {
+		schedule->name, TimestampTzGetDatum(now), CStringGetTextDatum(outcome),
+		Int64GetDatum(job_id),
+		CStringGetTextDatum(psprintf("%s by %s", job_id == 0 ? outcome : "run", actor))};
+
+	(void) spi_run(&insert_run, values, NULL);
+	schedule_trim_runs(schedule->name, schedule->version + 1, 1);
+}
+
+/*
  * Remove a command whose schedule has been deleted, and cancel the runs that haven't started. The
- * scheduler drops the queue once no run is in progress.
+ * scheduler drops the queue later; see command_queue.c.
  */
 static void
 remove_command(const QueueInfo *queue)
@@ -174,8 +297,8 @@ remove_command(const QueueInfo *queue)
 
 /*
  * unschedule(name): delete a schedule and its run history. Jobs that it has already enqueued are
- * unaffected, unless they are SQL commands. Returns false if the schedule does not exist or is
- * hidden from the current user.
+ * unaffected, unless they are SQL commands, whose history stays with their queue. Returns false if
+ * the schedule does not exist or is hidden from the current user.
  *
  * Errors: 22004 for a null name; 42501 if the user has a privilege on the schedule's queue, but
  * does not manage it.
@@ -211,123 +334,17 @@ jobq_unschedule(PG_FUNCTION_ARGS)
 	{
 		queue = queue_by_id(schedule_get_queue_id(name));
 		found = spi_run(&delete_schedule, &name, NULL) > 0;
-		(void) spi_run(&delete_runs, &name, NULL);
+		if (queue && queue->commands)
+			record_manual_action(&(LockedSchedule) {.name = name}, &scope, clock_now(),
+								 "unscheduled", 0);
+		else
+			(void) spi_run(&delete_runs, &name, NULL);
 	}
 	spi_end(&scope);
 	if (queue && queue->commands)
 		remove_command(queue);
 	xact_call_end(false);
 	PG_RETURN_BOOL(found);
-}
-
-/* A schedule row locked by begin_schedule_change(). */
-typedef struct LockedSchedule
-{
-	Datum name;
-	bool enabled;
-	bool paused;
-	bool has_next_run;
-	bool broken; /* enabled, but next_run could not be computed */
-	TimestampTz next_run;
-	TimestampTz last_run; /* DT_NOBEGIN if none */
-	char *cron;
-	char *timezone;
-	int64 version; /* value of the version column */
-} LockedSchedule;
-
-/*
- * Look up and lock the schedule named by the first SQL argument. The caller must finish with
- * spi_end() and xact_call_end().
- *
- * Raises 42704 if the schedule does not exist or the user has no privilege on its queue, and 42501
- * if the user does not manage that queue.
- */
-static void
-begin_schedule_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope,
-					  LockedSchedule *schedule)
-{
-	static SpiStatement query = {
-		.sql = "SELECT paused, enabled, next_run, last_run, cron, timezone, version,"
-			   " enabled AND next_run IS NULL AND NOT finished"
-			   " FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1"
-			   " FOR UPDATE",
-		.expected = SPI_OK_SELECT,
-		.force_index_scan = true,
-		.nargs = 1,
-		.argtypes = {TEXTOID}};
-	bool isnull;
-
-	arg_not_null(fcinfo, 0, "name");
-	schedule->name = PointerGetDatum(PG_GETARG_TEXT_PP(0));
-	xact_call_begin(db);
-	spi_begin(scope);
-	if (!lock_schedule_if_permitted(schedule->name, scope->userid) ||
-		spi_run(&query, &schedule->name, NULL) == 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("schedule \"%s\" does not exist", TextDatumGetCString(schedule->name)),
-				 errhint("Check the name in the jobq.schedules view.")));
-	schedule->enabled = DatumGetBool(spi_value(0, 2, &isnull));
-	schedule->next_run = DatumGetTimestampTz(spi_value(0, 3, &isnull));
-	schedule->has_next_run = !isnull;
-	schedule->last_run = DatumGetTimestampTz(spi_value(0, 4, &isnull));
-	if (isnull)
-		schedule->last_run = DT_NOBEGIN;
-	schedule->cron = TextDatumGetCString(spi_value(0, 5, &isnull));
-	schedule->timezone = TextDatumGetCString(spi_value(0, 6, &isnull));
-	schedule->version = DatumGetInt64(spi_value(0, 7, &isnull));
-	schedule->broken = DatumGetBool(spi_value(0, 8, &isnull));
-	schedule->paused = DatumGetBool(spi_value(0, 1, &isnull));
-}
-
-/*
- * Trim a schedule's history to the latest 100 runs, after the caller has added nadded runs. We stop
- * after deleting nadded rows, because looking for more would scan all the dead tuples. The caller
- * must have called spi_begin() and locked the given version of the schedule row.
- */
-void
-schedule_trim_runs(Datum name, int64 version, int nadded)
-{
-	static SpiStatement trim = {
-		.sql = "WITH old AS (DELETE FROM jobq_internal.schedule_run WHERE ctid = ANY (ARRAY("
-			   "SELECT ctid FROM jobq_internal.schedule_run WHERE schedule = $1"
-			   " ORDER BY instant DESC OFFSET 100 LIMIT $3)) RETURNING job_id)"
-			   " UPDATE jobq_internal.schedule SET has_old_jobs = true"
-			   " WHERE name = $1 AND version = $2 AND NOT has_old_jobs AND EXISTS (SELECT FROM old"
-			   " WHERE (SELECT true FROM jobq_internal.job WHERE id = old.job_id)"
-			   " OR (SELECT true FROM jobq_internal.dead_letter WHERE id = old.job_id))",
-		.expected = SPI_OK_UPDATE,
-		.force_index_scan = true,
-		.nargs = 3,
-		.argtypes = {TEXTOID, INT8OID, INT4OID}};
-	Datum values[] = {name, Int64GetDatum(version), Int32GetDatum(nadded)};
-
-	(void) spi_run(&trim, values, NULL);
-}
-
-/*
- * Record a manual run, pause or resume in schedule_run, along with the user who requested it.
- * job_id is 0 if no job was enqueued. The caller must have called spi_begin() and incremented the
- * schedule's version.
- */
-static void
-record_manual_action(const LockedSchedule *schedule, const SpiScope *scope, TimestampTz now,
-					 const char *outcome, int64 job_id)
-{
-	static SpiStatement insert_run = {
-		.sql = "INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, job_id,"
-			   " detail) VALUES ($1, $2, $3, $2, nullif($4, 0), $5)",
-		.expected = SPI_OK_INSERT,
-		.nargs = 5,
-		.argtypes = {TEXTOID, TIMESTAMPTZOID, TEXTOID, INT8OID, TEXTOID}};
-	const char *actor = describe_actor(scope->userid);
-	Datum values[] = {
-		schedule->name, TimestampTzGetDatum(now), CStringGetTextDatum(outcome),
-		Int64GetDatum(job_id),
-		CStringGetTextDatum(psprintf("%s by %s", job_id == 0 ? outcome : "run", actor))};
-
-	(void) spi_run(&insert_run, values, NULL);
-	schedule_trim_runs(schedule->name, schedule->version + 1, 1);
 }
 
 /* SQL expression for the unique key of schedule s's jobs, or NULL if they may overlap. */
@@ -434,7 +451,7 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
 	SpiScope scope;
 	int64 job_id;
 
-	begin_schedule_change(fcinfo, db, &scope, &schedule);
+	schedule_begin_change(fcinfo, db, &scope, &schedule);
 	now = clock_now();
 	if (schedule_overlaps(schedule.name, schedule.version, &job_id))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
@@ -455,6 +472,29 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
 	spi_end(&scope);
 	xact_call_end(false);
 	PG_RETURN_INT64(job_id);
+}
+
+/* Record a job from rerun() as a manual run of the named schedule, if that still uses the queue. */
+void
+schedule_record_rerun(Datum name, int32 queue_id, int64 job_id)
+{
+	static SpiStatement update = {
+		.sql = "UPDATE jobq_internal.schedule SET last_job = $2, last_outcome = 'enqueued',"
+			   " version = version + 1 WHERE name = $1 AND queue_id = $3 RETURNING version - 1",
+		.expected = SPI_OK_UPDATE_RETURNING,
+		.force_index_scan = true,
+		.nargs = 3,
+		.argtypes = {TEXTOID, INT8OID, INT4OID}};
+	Datum values[] = {name, Int64GetDatum(job_id), Int32GetDatum(queue_id)};
+	SpiScope scope;
+
+	xact_call_begin(installation_db_slot());
+	spi_begin(&scope);
+	if (spi_run(&update, values, NULL) > 0)
+		record_manual_action(&(LockedSchedule) {.name = name, .version = spi_int64(0, 1)}, &scope,
+							 clock_now(), "enqueued", job_id);
+	spi_end(&scope);
+	xact_call_end(false);
 }
 
 /*
@@ -497,7 +537,7 @@ jobq_pause_schedule(PG_FUNCTION_ARGS)
 	LockedSchedule schedule;
 	SpiScope scope;
 
-	begin_schedule_change(fcinfo, db, &scope, &schedule);
+	schedule_begin_change(fcinfo, db, &scope, &schedule);
 	if (!schedule.paused)
 		set_schedule_enabled(&schedule, &scope, false, DT_NOEND);
 	spi_end(&scope);
@@ -520,7 +560,7 @@ jobq_resume_schedule(PG_FUNCTION_ARGS)
 	LockedSchedule schedule;
 	SpiScope scope;
 
-	begin_schedule_change(fcinfo, db, &scope, &schedule);
+	schedule_begin_change(fcinfo, db, &scope, &schedule);
 	if (!schedule.enabled || schedule.broken)
 	{
 		CronExpr expr;
@@ -554,20 +594,19 @@ jobq_schedule_next(PG_FUNCTION_ARGS)
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	int n = arg_int32_range(fcinfo, 3, "n", 5, 1, MAX_PREVIEW_RUNS);
 	TimestampTz after = PG_ARGISNULL(2) ? clock_now() : PG_GETARG_TIMESTAMPTZ(2);
-	CronExpr expr;
+	ScheduleTiming timing;
 	CronIterator iter;
-	pg_tz *tz;
 	Datum value;
 	bool isnull = false;
 	TimestampTz scheduled_at;
 
 	(void) check_call_allowed("schedule_next", CALL_READS);
-	schedule_parse_cron_args(fcinfo, 0, 1, &expr, &tz);
+	timing = schedule_parse_timing(optional_text_arg(fcinfo, 0), optional_text_arg(fcinfo, 1));
 	if (TIMESTAMP_NOT_FINITE(after))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("start_after must be finite")));
 	result_set_init(fcinfo);
-	cron_iterator_init(&iter, &expr, tz, after);
+	cron_iterator_init(&iter, &timing.expr, timing.tz, after);
 	while (n-- > 0 && cron_iterator_next(&iter, &scheduled_at))
 	{
 		CHECK_FOR_INTERRUPTS();

@@ -8,6 +8,8 @@
 #include "base/compat.h"
 #include "base/cron.h"
 #include "base/names.h"
+#include "cache/spi.h"
+#include "shmem/shmem.h"
 
 /*
  * Per-schedule limits: the number of runs shown in the schedule_runs view, and the number of late
@@ -31,6 +33,37 @@
 	"'" JOBQ_SCHEDULE_KEY_PREFIX "' || CASE WHEN octet_length(" name ") < 200 THEN " name \
 	" ELSE encode(sha256(convert_to(" name ", 'UTF8')), 'hex') END"
 
+/* A parsed cron expression and time zone. */
+typedef struct ScheduleTiming
+{
+	text *cron;
+	text *timezone; /* as it is stored */
+	CronExpr expr;
+	pg_tz *tz;
+} ScheduleTiming;
+
+/* A schedule row locked by schedule_begin_change(). */
+typedef struct LockedSchedule
+{
+	Datum name;
+	int32 queue_id;
+	bool enabled;
+	bool paused;
+	bool has_next_run;
+	bool broken; /* enabled, but next_run could not be computed */
+	TimestampTz next_run;
+	TimestampTz last_run; /* DT_NOBEGIN if none */
+	char *cron;
+	char *timezone;
+	int64 version; /* value of the version column */
+} LockedSchedule;
+
+extern ScheduleTiming schedule_parse_timing(text *cron, text *timezone);
+extern TimestampTz schedule_choose_next_run(const ScheduleTiming *timing, TimestampTz old_next_run,
+											TimestampTz last_run);
+extern void schedule_begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope,
+								  LockedSchedule *schedule);
+extern void schedule_record_rerun(Datum name, int32 queue_id, int64 job_id);
 extern bool schedule_compute_next_run(const CronExpr *expr, pg_tz *tz, TimestampTz now,
 									  TimestampTz last_run, TimestampTz *next);
 extern bool schedule_overlaps(Datum name, int64 version, int64 *job_id);
@@ -38,8 +71,6 @@ extern int64 schedule_enqueue(Datum name, int64 version, TimestampTz scheduled_a
 
 extern void schedule_trim_runs(Datum name, int64 version, int nadded);
 extern void schedule_lock(Datum name);
-extern void schedule_parse_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg,
-									 CronExpr *expr, pg_tz **tz);
 extern int32 schedule_get_queue_id(Datum name);
 JOBQ_NORETURN extern void schedule_permission_error(Datum name, const char *hint);
 

@@ -89,17 +89,20 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch
 }
 
 /*
- * Like enqueue_one(), but for a job that runs a one-off SQL command. The call must name this queue,
- * and have no unique key.
+ * Like enqueue_one(), but for a job that runs a one-off SQL command. The call must name this queue.
+ * If another job has the unique key, that job keeps its own command.
  */
 int64
 enqueue_command(QueueInfo *queue, FunctionCallInfo call, const char *function_name,
 				const JobCommand *command)
 {
+	JobCommand existing;
 	int64 job_id;
 
 	call->context = &enqueue_with_command;
 	job_id = DatumGetInt64(enqueue_one(call, function_name, false, NULL));
+	if (!call->args[ARG_UNIQUE_KEY].isnull && store_command_find(job_id, &existing))
+		return job_id;
 	xact_call_begin(installation_db_slot());
 	job_command_save(queue, job_id, command);
 	xact_call_end(false);

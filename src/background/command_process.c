@@ -19,11 +19,16 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "catalog/pg_type.h"
 #include "commands/trigger.h"
 #include "miscadmin.h"
 #include "postmaster/interrupt.h"
 #include "storage/ipc.h"
+#include "tcop/tcopprot.h"
+#include "utils/builtins.h"
+#include "utils/datum.h"
 #include "utils/guc.h"
+#include "utils/json.h"
 #include "utils/snapmgr.h"
 
 #include "api/delivery.h"
@@ -32,14 +37,17 @@
 #include "background/handler_run.h"
 #include "base/background_worker.h"
 #include "base/clock.h"
+#include "base/cron.h"
 #include "base/debug.h"
 #include "base/role_session.h"
 #include "base/subtransaction.h"
+#include "commands/command_declaration.h"
 #include "commands/command_run.h"
 #include "jobs/job_command.h"
 #include "jobs/run_log.h"
 #include "shmem/executor_slots.h"
 #include "store/store_entry_scan.h"
+#include "store/store_job.h"
 #include "transaction/xact.h"
 
 /* By default, a deadlock or serialization failure in one of the first attempts is retried. */
@@ -52,6 +60,8 @@ typedef struct CommandJob
 	JobCommand command;
 	int32 max_attempts; /* as given for this job or its schedule, or 0 */
 	char *label;        /* names the job in the server log and in pg_stat_activity */
+	char *timezone;     /* its schedule's, or NULL */
+	bool hit_transaction_timeout;
 	ErrorData *refusal; /* why the job must fail without running, or NULL */
 } CommandJob;
 
@@ -82,51 +92,64 @@ check_role(void *role)
 	return true;
 }
 
-/* Return the max_attempts that was given for a job, or 0. */
-static int32
-read_max_attempts(int64 job_id)
+static NullableDatum
+get_headers(const ExecutorJob *job)
 {
-	StoreTable *table = store_open_read(TABLE_JOB);
+	return (NullableDatum) {job->values[DELIVERY_HEADERS], job->nulls[DELIVERY_HEADERS]};
+}
+
+/*
+ * Read the max_attempts that was given for the job. If new_payload isn't NULL, the job runs with
+ * that, so store it in place of its own. Requires xact_call_begin().
+ */
+static void
+sync_job_row(CommandJob *run, Jsonb *new_payload)
+{
+	Datum *payload = &run->job->values[DELIVERY_PAYLOAD];
+	bool differs = new_payload && !datum_image_eq(*payload, JsonbPGetDatum(new_payload), false, -1);
+	StoreTable *table = differs ? store_open(TABLE_JOB) : store_open_read(TABLE_JOB);
 	Snapshot snapshot = store_get_snapshot();
-	int32 max_attempts = 0;
 
 	store_ensure_read_slot(table);
-	if (store_job_fetch(table, snapshot, job_id, NULL, table->read_slot))
-		max_attempts = slot_int32_or_zero(table->read_slot, Anum_job_max_attempts);
+	if (store_job_fetch(table, snapshot, run->job->job_id, NULL, table->read_slot))
+	{
+		run->max_attempts = slot_int32_or_zero(table->read_slot, Anum_job_max_attempts);
+		if (differs)
+			store_job_replace_payload(table, table->read_slot, JsonbPGetDatum(new_payload));
+	}
+	if (differs)
+		*payload = JsonbPGetDatum(new_payload);
 	store_release_snapshot(snapshot);
 	store_close(table);
-	return max_attempts;
 }
 
 /*
  * Find the command for a job that we have just claimed, and record that it is the one to run.
- * Returns false if another role supplied the job.
+ * Leaves run->command empty if another role supplied the job.
  */
-static bool
-load_command(CommandJob *run, QueueInfo *queue, const HandlerInfo *handler)
+static void
+load_command(CommandJob *run, QueueInfo *queue)
 {
 	int64 job_id = run->job->job_id;
+	CommandDeclaration declaration = {0};
+	bool found;
 
 	if (queue->commands == COMMANDS_ONE_OFF)
-	{
-		if (!store_command_find(job_id, &run->command) ||
-			role_ref_oid(run->command.role) != GetAuthenticatedUserId())
-			return false;
-		if (run->command.nwarnings == 0)
-			return true;
-		run->command.nwarnings = 0; /* those were an earlier attempt's */
-	}
-	else if (handler->command == NULL || job_id < handler->first_job)
-		return false;
+		found = store_command_find(job_id, &declaration.command);
 	else
-		run->command = (JobCommand) {.sql = pstrdup(handler->command),
-									 .role = role_ref_make(GetAuthenticatedUserId()),
-									 .defined_by = pstrdup(handler->defined_by),
-									 .search_path = pstrdup(handler->search_path)};
+		found = command_declaration_read(queue, &declaration) && job_id >= declaration.first_job;
+	if (!found || role_ref_oid(declaration.command.role) != GetAuthenticatedUserId())
+		return;
+	run->command = declaration.command;
+	run->command.nwarnings = 0; /* those were an earlier attempt's */
+	run->timezone = declaration.timezone;
 	xact_call_begin(executor.db);
-	job_command_save(queue, job_id, &run->command);
+	sync_job_row(run, job_command_is_scheduled_run(queue, get_headers(run->job))
+						  ? declaration.payload
+						  : NULL);
+	if (queue->commands == COMMANDS_SCHEDULED || declaration.command.nwarnings > 0)
+		job_command_save(queue, job_id, &run->command);
 	xact_call_end(false);
-	return true;
 }
 
 /*
@@ -155,12 +178,11 @@ claim_command(CommandJob *run)
 		{
 			const HandlerInfo *handler = handler_find(queue, NULL);
 
-			run->max_attempts = read_max_attempts(run->job->job_id);
 			/* The claim may have reloaded the handler, so check it again. */
 			run->job->skipped =
 				handler == NULL || !handler->confirmed || role_ref_oid(handler->role) != role;
-			if (is_our_role && !run->job->skipped && !load_command(run, queue, handler))
-				run->command.sql = NULL;
+			if (is_our_role && !run->job->skipped)
+				load_command(run, queue);
 		}
 	}
 	executor_commit_xact();
@@ -168,10 +190,37 @@ claim_command(CommandJob *run)
 	return run->job != NULL;
 }
 
+/* Error context callback. It also sees a FATAL error, which we cannot catch. */
 static void
-name_job_in_log(void *label)
+name_job_in_log(void *arg)
 {
-	errcontext("%s", (char *) label);
+	CommandJob *run = arg;
+
+	run->hit_transaction_timeout = geterrcode() == ERRCODE_TRANSACTION_TIMEOUT_COMPAT;
+	errcontext("%s", run->label);
+}
+
+/* Return when a scheduled command was due, or else enqueued, with its schedule's UTC offset. */
+static char *
+format_scheduled_at(const CommandJob *run)
+{
+	NullableDatum headers = get_headers(run->job);
+	JsonbValue *header =
+		headers.isnull ? NULL
+					   : getKeyJsonValueFromContainer(&DatumGetJsonbP(headers.value)->root,
+													  "scheduled_at", strlen("scheduled_at"), NULL);
+	Datum time = run->job->values[DELIVERY_ENQUEUED_AT];
+	pg_time_t unix_time;
+	int seconds_west;
+
+	if (header && header->type == jbvString)
+		time = DirectFunctionCall3(
+			timestamptz_in,
+			CStringGetDatum(pnstrdup(header->val.string.val, header->val.string.len)),
+			ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1));
+	unix_time = timestamptz_to_time_t(DatumGetTimestampTz(time));
+	seconds_west = -pg_localtime(&unix_time, cron_lookup_timezone(run->timezone))->tm_gmtoff;
+	return JsonEncodeDateTime(NULL, time, TIMESTAMPTZOID, &seconds_west);
 }
 
 /* Set up the session as if the role had logged in, with the command's own settings. */
@@ -182,6 +231,16 @@ start_session(const CommandJob *run)
 	/* As a client's startup options, these outrank the role's settings and survive RESET. */
 	SetConfigOption("application_name", run->label, PGC_USERSET, PGC_S_CLIENT);
 	SetConfigOption("search_path", run->command.search_path, PGC_USERSET, PGC_S_CLIENT);
+	SetConfigOption("jobq.job_id", psprintf(INT64_FORMAT, run->job->job_id), PGC_USERSET,
+					PGC_S_CLIENT);
+	if (run->timezone)
+		SetConfigOption("jobq.scheduled_at", format_scheduled_at(run), PGC_USERSET, PGC_S_CLIENT);
+	/* log_line_prefix shows neither the user nor the database of a background worker. */
+	if (logs_connections_compat() || log_statement != LOGSTMT_NONE)
+		ereport(LOG, (errmsg("jobq command started: job=" INT64_FORMAT " user=%s database=%s",
+							 run->job->job_id, GetUserNameFromId(GetUserId(), false),
+							 get_database_name(MyDatabaseId)),
+					  errhidecontext(true)));
 	/* We are our own client, and must receive every warning. */
 	if (client_min_messages > WARNING)
 		SetConfigOption("client_min_messages", "warning", PGC_USERSET, PGC_S_CLIENT);
@@ -203,7 +262,7 @@ run_and_complete(const CommandJob *run)
 	if (run->command.sql == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("the job was enqueued before its command was defined by this role"),
+				 errmsg("the job's command has since been unscheduled or given to another role"),
 				 errhint("Start a new job with jobq.run_schedule() or jobq.enqueue_sql().")));
 	start_session(run);
 	DEBUG_POINT("command-claimed");
@@ -266,22 +325,40 @@ record_failure(const CommandJob *run, ErrorData *error, bool has_committed)
 						   DatumGetInt32(job->values[DELIVERY_ATTEMPT]) <= MAX_CONFLICT_RETRIES &&
 						   (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED ||
 							error->sqlerrcode == ERRCODE_T_R_SERIALIZATION_FAILURE);
-	if (error->sqlerrcode == ERRCODE_INVALID_TRANSACTION_TERMINATION && error->hint == NULL)
-		error->hint =
-			"To commit, a CALL or DO must be the command's only statement, apart from SET.";
+	if (error->hint == NULL && (error->sqlerrcode == ERRCODE_INVALID_TRANSACTION_TERMINATION ||
+								error->sqlerrcode == ERRCODE_ACTIVE_SQL_TRANSACTION))
+		error->hint = "To run a statement outside a transaction, put COMMIT before and after it.";
 	remove_label(error, run->label);
 	executor_fail_or_release(job, handler_run_format_error(error, interrupt, job->time_limit));
+}
+
+/* If transaction_timeout is ending the process, record that rather than an unexplained exit. */
+static void
+record_transaction_timeout(int code, Datum arg)
+{
+	CommandJob *run = (CommandJob *) DatumGetPointer(arg);
+	ErrorData error = {.sqlerrcode = ERRCODE_TRANSACTION_TIMEOUT_COMPAT,
+					   .message = "a transaction ran for longer than transaction_timeout",
+					   .hint =
+						   "Raise the limit with SET transaction_timeout at the command's start."};
+
+	if (!run->hit_transaction_timeout)
+		return;
+	run_log_stop();
+	AbortOutOfAnyTransaction();
+	record_failure(run, &error, command_run_end());
 }
 
 /* Run the job and record its outcome. An error goes to the server log, as a session's would. */
 static void
 run_job(CommandJob *run)
 {
-	ErrorContextCallback context = {.callback = name_job_in_log, .arg = run->label};
+	ErrorContextCallback context = {.callback = name_job_in_log, .arg = run};
 	ErrorData *volatile error = NULL;
 	bool has_committed;
 
 	error_context_stack = &context;
+	before_shmem_exit(record_transaction_timeout, PointerGetDatum(run));
 	PG_TRY();
 	{
 		run_and_complete(run);
@@ -299,6 +376,7 @@ run_job(CommandJob *run)
 	}
 	PG_END_TRY();
 	error_context_stack = NULL;
+	run->hit_transaction_timeout = false;
 	has_committed = command_run_end();
 	if (error)
 		record_failure(run, error, has_committed);

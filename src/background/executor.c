@@ -443,7 +443,7 @@ prepare_to_sleep(TimestampTz now, TimestampTz last_work_at)
 
 /*
  * Sleep for up to ms milliseconds. While jobs are being throttled, ignore spurious latch wakeups.
- * Every claim leaves one watchdog alarm pending (see handler_run_set_watchdog()), and if that alarm
+ * A claim may leave a watchdog alarm pending (see handler_run_set_watchdog()), and if that alarm
  * triggered another claim, we would never stop polling.
  */
 static void

@@ -288,6 +288,15 @@ executor_save_log(const ExecutorJob *job)
 	}
 }
 
+/* A retry of an obsolete command could only replace its error with a refusal. */
+static bool
+may_retry(const ExecutorJob *job)
+{
+	QueueInfo *queue = queue_by_id(jobq_executors[executor.slot].queue_id);
+
+	return queue == NULL || !job_command_is_obsolete(queue, job->job_id);
+}
+
 /*
  * Fail or release a job that was not completed, in a separate transaction. If error is not NULL,
  * record a failed attempt; otherwise release the job without using up an attempt. Raises JQ001 if
@@ -306,7 +315,7 @@ fail_or_release_job(ExecutorJob *job, const text *error)
 	xact_call_begin(check_call_allowed("executor", CALL_WRITES));
 	executor_save_log(job);
 	if (error)
-		finish_fail_one(job->job_id, job->token, error, job->failure_is_free);
+		finish_fail_one(job->job_id, job->token, error, job->failure_is_free, may_retry(job));
 	else
 		finish_release_one(job->job_id, job->token);
 	xact_call_end(false);

@@ -37,6 +37,7 @@
 #include "catalog/pg_type.h"
 #include "commands/prepare.h"
 #include "commands/sequence.h"
+#include "common/hashfn.h"
 #include "fmgr.h"
 #include "funcapi.h"
 #include "mb/pg_wchar.h"
@@ -53,10 +54,10 @@
 #include "utils/lsyscache.h"
 #include "utils/portal.h"
 #include "utils/snapmgr.h"
-#include "utils/timeout.h"
 #include "utils/timestamp.h"
 
 #include "background/handler_run.h"
+#include "background/tick_timer.h"
 #include "base/background_worker.h"
 #include "base/clock.h"
 #include "base/guc.h"
@@ -73,7 +74,6 @@
 #define MAX_OVERDUE_TICKS 250
 
 static ExecutorSlot *my_slot = NULL;
-static TimeoutId watchdog_timer;
 static volatile sig_atomic_t got_sigterm = false;
 static volatile TimestampTz sigterm_at = 0;
 /* True if the SIGTERM was aimed at the job, rather than at a shutdown. */
@@ -180,7 +180,7 @@ handler_run_init(ExecutorSlot *slot)
 	struct sigaction action = {.sa_sigaction = handle_sigterm, .sa_flags = SA_RESTART | SA_SIGINFO};
 
 	my_slot = slot;
-	watchdog_timer = RegisterTimeout(USER_TIMEOUT, watchdog_tick);
+	tick_timer_init(watchdog_tick);
 	sigemptyset(&action.sa_mask);
 	(void) sigaction(SIGTERM, &action, NULL); /* pqsignal() does not report the sender */
 	pqsignal(SIGINT, StatementCancelHandler);
@@ -188,17 +188,14 @@ handler_run_init(ExecutorSlot *slot)
 
 /*
  * Start or stop the watchdog. SIGTERM relies on it to interrupt a wait for a lock or a standby, so
- * we stop it only while idle, to avoid needless wakeups. An alarm that is already scheduled still
- * sets the latch once, so callers must not restart the watchdog merely because they were woken.
+ * we stop it only while idle, to avoid needless wakeups. An alarm that is already scheduled may
+ * still set the latch once, so callers must not restart the watchdog just because they were woken.
  */
 void
 handler_run_set_watchdog(bool on)
 {
 	overdue_ticks = 0;
-	if (on)
-		enable_timeout_every(watchdog_timer, GetCurrentTimestamp() + TICK_MS * 1000, TICK_MS);
-	else
-		disable_timeout(watchdog_timer, false);
+	tick_timer_set(on ? TICK_MS : 0);
 }
 
 /*
@@ -392,11 +389,20 @@ append_error_field(StringInfo buf, const char *label, const char *text)
 	utf8_append_escaped(buf, text + valid, len - valid);
 }
 
+static uint32
+hash_error_kind(const char *message)
+{
+	text *kind = store_error_kind(cstring_to_text(message));
+
+	return hash_bytes((unsigned char *) VARDATA_ANY(kind), VARSIZE_ANY_EXHDR(kind));
+}
+
 /*
  * Format an error for storage with the failed attempt. Can be called outside a transaction.
  *
  * The first line determines the error kind, which people see who may not see a job's contents. A
- * command's message can quote its text, so that goes on the second line.
+ * command's message can quote its text, so that goes on the second line, and the first has only a
+ * hash of it.
  */
 text *
 handler_run_format_error(const ErrorData *error, HandlerInterrupt reason, HandlerTimeLimit limit)
@@ -418,6 +424,8 @@ handler_run_format_error(const ErrorData *error, HandlerInterrupt reason, Handle
 	{
 		append_error_field(&buf, "", is_command ? COMMAND_FAILED : message);
 		appendStringInfo(&buf, " (SQLSTATE %s)", unpack_sql_state(error->sqlerrcode));
+		if (is_command)
+			appendStringInfo(&buf, " #%08x", hash_error_kind(message));
 		append_error_field(&buf, "\nERROR: ", is_command ? message : NULL);
 		append_error_field(&buf, "\nDETAIL: ", error->detail);
 		append_error_field(&buf, "\nHINT: ", error->hint);

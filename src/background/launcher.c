@@ -541,6 +541,17 @@ run_launcher_cycle(void)
 	return next;
 }
 
+/* A session can't tell the server's own TimeZone once its client or role has overridden it. */
+static void
+publish_server_zone(void)
+{
+	const char *name = pg_get_timezone_name(session_timezone);
+
+	SpinLockAcquire(&jobq_shared->launcher_mutex);
+	strlcpy(jobq_shared->server_zone, name, sizeof(jobq_shared->server_zone));
+	SpinLockRelease(&jobq_shared->launcher_mutex);
+}
+
 void
 jobq_launcher_main(Datum arg)
 {
@@ -575,6 +586,7 @@ jobq_launcher_main(Datum arg)
 		}
 		CHECK_FOR_INTERRUPTS();
 		background_worker_reload_config();
+		publish_server_zone();
 		if (jobq_enabled && !was_enabled)
 			jobq_shared->enabled_since = clock_now();
 		next = run_launcher_cycle();

@@ -62,6 +62,13 @@ arg_is_null(FunctionCallInfo fcinfo, int argno)
 	return argno >= PG_NARGS() || PG_ARGISNULL(argno);
 }
 
+/* Return a text argument without checking it, or NULL. */
+static inline text *
+optional_text_arg(FunctionCallInfo fcinfo, int argno)
+{
+	return arg_is_null(fcinfo, argno) ? NULL : PG_GETARG_TEXT_PP(argno);
+}
+
 /* Raise 22004 if the argument is NULL. */
 static inline void
 arg_not_null(FunctionCallInfo fcinfo, int argno, const char *argname)

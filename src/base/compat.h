@@ -42,6 +42,11 @@
 #include "storage/backendid.h"
 #include "storage/sinvaladt.h"
 #endif
+#if PG_VERSION_NUM >= 180000
+#include "tcop/backend_startup.h"
+#else
+#include "postmaster/postmaster.h"
+#endif
 #include "tcop/pquery.h"
 #include "utils/acl.h"
 #include "utils/backend_status.h"
@@ -433,6 +438,20 @@ concurrent_repack_target_compat(Node *statement)
 #else
 #define BYPASS_LOGIN_CHECK_COMPAT 0
 #endif
+
+/* The error of transaction_timeout, which PostgreSQL 17 added. */
+#define ERRCODE_TRANSACTION_TIMEOUT_COMPAT MAKE_SQLSTATE('2', '5', 'P', '0', '4')
+
+/* Is any part of log_connections on? */
+static inline bool
+logs_connections_compat(void)
+{
+#if PG_VERSION_NUM >= 180000
+	return log_connections != 0;
+#else
+	return Log_connections;
+#endif
+}
 
 /* Can "member" switch to "role" with SET ROLE? */
 static inline bool

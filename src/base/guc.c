@@ -26,7 +26,7 @@ bool jobq_session_liveness = false;
 int jobq_scheduler_idle_timeout = 10;
 int jobq_event_buffer = 4096;
 int jobq_max_executors = 4;
-int jobq_max_commands = 4;
+int jobq_max_commands = -1;
 int jobq_executor_idle_timeout = 10;
 int jobq_stop_timeout = 3000;
 int jobq_preempt_after = 10000;
@@ -34,6 +34,10 @@ int jobq_preempt_after = 10000;
 char *jobq_debug_point = NULL;
 int jobq_debug_clock = 0;
 #endif
+
+/* Only SQL reads these. */
+static char *command_job_id;
+static char *command_scheduled_at;
 
 #ifdef JOBQ_DEBUG
 /* Define the GUCs that exist only in debug builds. */
@@ -64,8 +68,15 @@ define_executor_gucs(void)
 		"jobq.max_commands", "Maximum number of SQL commands running, across all databases.",
 		"Each counts against max_worker_processes, and two of those slots are always left for a "
 		"scheduler and an in-database handler. Commands from enqueue_sql() get at most half of "
-		"the limit, but at least one. 0 disables commands.",
-		&jobq_max_commands, 4, 0, 1024, PGC_SIGHUP, 0, NULL, NULL, NULL);
+		"the limit, rounded up. 0 disables commands, and -1 means half of max_worker_processes.",
+		&jobq_max_commands, -1, -1, 1024, PGC_SIGHUP, 0, NULL, NULL, NULL);
+	DefineCustomStringVariable("jobq.job_id", "In a SQL command, the ID of its job.", NULL,
+							   &command_job_id, "", PGC_USERSET, GUC_DISALLOW_IN_FILE, NULL, NULL,
+							   NULL);
+	DefineCustomStringVariable(
+		"jobq.scheduled_at", "In a scheduled SQL command, when the run was due.",
+		"It has the schedule's UTC offset, so casting it to date gives the schedule's date.",
+		&command_scheduled_at, "", PGC_USERSET, GUC_DISALLOW_IN_FILE, NULL, NULL, NULL);
 	DefineCustomIntVariable(
 		"jobq.executor_idle_timeout", "Idle time after which an in-database handler process exits.",
 		NULL, &jobq_executor_idle_timeout, 10, 1, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL, NULL, NULL);

@@ -8,4 +8,7 @@
 /* Unique key prefix used to keep a schedule's jobs from overlapping. */
 #define JOBQ_SCHEDULE_KEY_PREFIX "schedule:"
 
+/* A scheduled SQL command's queue is named after its schedule, with this prefix. */
+#define JOBQ_COMMAND_QUEUE_PREFIX "sql."
+
 #endif

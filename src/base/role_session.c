@@ -322,3 +322,34 @@ role_session_clamp_timeout(int64 limit)
 {
 	return StatementTimeout > 0 ? Min(limit, StatementTimeout * INT64CONST(1000)) : limit;
 }
+
+/*
+ * Raise 42501 if code that is stored for the current user must not get the current search_path.
+ * That is the case in a SECURITY DEFINER function, if the setting comes from a role that can't act
+ * as the function's owner. PostgreSQL applies the function's own SET clause as that owner.
+ */
+void
+role_session_check_search_path(void)
+{
+	struct config_generic **variables;
+	int n;
+
+	if (!InLocalUserIdChange())
+		return;
+	variables = guc_variables_compat(&n);
+	for (int i = 0; i < n; i++)
+	{
+		const struct config_generic *path = variables[i];
+		/* The login role can change its own ALTER ROLE settings. */
+		Oid set_by = path->source >= PGC_S_CLIENT ? path->srole : GetAuthenticatedUserId();
+
+		if (strcmp(path->name, "search_path") == 0 && path->source > PGC_S_DATABASE &&
+			!member_can_set_role_compat(set_by, GetUserId()))
+			ereport(ERROR,
+					(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+					 errmsg("cannot store a search_path that another role has set"),
+					 errdetail("It would choose the objects that role \"%s\" uses in the job.",
+							   GetUserNameFromId(GetUserId(), false)),
+					 errhint("Add SET search_path to the SECURITY DEFINER function.")));
+	}
+}

@@ -19,12 +19,25 @@ typedef struct HandlerInfo
 	int concurrency;
 	int64 timeout;  /* in microseconds, or 0 if not set */
 	bool confirmed; /* false if set_handler() still has to confirm the role */
-
-	/* These are set only for a schedule_sql() command. */
-	char *command;
-	char *defined_by;
-	int64 first_job; /* jobs with lower IDs predate the role's confirmation, and must not run */
+	/* For a schedule_sql() command: jobs with lower IDs predate its role, and must not run. */
+	int64 first_job;
 } HandlerInfo;
+
+/* Columns of jobq_internal.handler. */
+enum
+{
+	Anum_handler_queue_id = 1,
+	Anum_handler_name,
+	Anum_handler_handler,
+	Anum_handler_role,
+	Anum_handler_search_path,
+	Anum_handler_concurrency,
+	Anum_handler_timeout,
+	Anum_handler_confirmed,
+	Anum_handler_command,
+	Anum_handler_defined_by,
+	Anum_handler_first_job
+};
 
 /* Information needed to call a handler's function. */
 typedef struct HandlerFunction
@@ -48,6 +61,7 @@ extern int64 handler_max_timeout(QueueInfo *queue);
 extern const HandlerInfo *handler_get_nth(QueueInfo *queue, int position);
 extern int handler_count(QueueInfo *queue);
 extern bool handler_any_matches(QueueInfo *queue, bool (*predicate)(const HandlerInfo *handler));
+extern bool handler_is_unscheduled(QueueInfo *queue);
 extern bool handler_is_unconfirmed(const HandlerInfo *handler);
 extern Oid handler_resolve_role(const HandlerInfo *handler);
 extern HandlerFunction handler_resolve_function(const HandlerInfo *handler, Oid role);

@@ -87,6 +87,9 @@ static const TableAndIndexNames table_names[TABLE_HISTORY] = {
 	[TABLE_LOST_JOB] = {"lost_job", {NULL}},
 	[TABLE_JOB_COMMAND] = {"job_command",
 						   {"job_command_pkey", "job_command_check_at", "job_command_queue"}},
+	[TABLE_HANDLER] = {"handler", {"handler_pkey"}},
+	[TABLE_HANDLERS_STOPPED] = {"handlers_stopped", {NULL}},
+	[TABLE_SCHEDULE] = {"schedule", {"schedule_pkey"}},
 	[TABLE_HISTORY_EXPIRY] = {"history_expiry", {NULL}},
 	[TABLE_OUTBOX] = {"outbox", {"outbox_pkey", "outbox_error"}},
 };

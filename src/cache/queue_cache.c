@@ -511,12 +511,19 @@ queue_find(const text *name)
 void
 queue_not_found_error(const text *name)
 {
+	queue_not_found_error_with_hint(name, "Create the queue with jobq.create_queue(), or check the "
+										  "name in the jobq.queues view. Queue names are "
+										  "case-sensitive.");
+}
+
+void
+queue_not_found_error_with_hint(const text *name, const char *hint)
+{
 	int length = utf8_clip(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME);
 
 	ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 					errmsg("queue \"%.*s\" does not exist", length, VARDATA_ANY(name)),
-					errhint("Create the queue with jobq.create_queue(), or check the name in the "
-							"jobq.queues view. Queue names are case-sensitive.")));
+					errhint("%s", hint)));
 }
 
 /* Like queue_find(), but raises 42704 if the queue does not exist. */

@@ -206,6 +206,7 @@ queue_name_is_pattern(const text *name)
 
 extern QueueSlot *queue_next_limit_member(const QueueInfo *queue, int *position);
 JOBQ_NORETURN extern void queue_not_found_error(const text *name);
+JOBQ_NORETURN extern void queue_not_found_error_with_hint(const text *name, const char *hint);
 extern QueueInfo *queue_by_name(const text *name);
 extern QueueInfo *queue_find(const text *name);
 extern QueueInfo *queue_by_id(int32 id);

@@ -3,10 +3,10 @@
  * command_run.c
  *		Runs a SQL command at top level, as if a client had sent it.
  *
- * This follows PostgreSQL's handling of a simple query, with two differences. SET statements at the
- * start commit by themselves. And we leave the last transaction open, so that the caller can
- * complete the job in it. A command that needs only one transaction therefore takes effect exactly
- * once.
+ * This follows PostgreSQL's handling of a simple query, with two differences. Each part of the
+ * command (see command_text.c) is like a query of its own. And we leave the last transaction open,
+ * so that the caller can complete the job in it. A command that needs only one transaction
+ * therefore takes effect exactly once.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,17 +23,33 @@
 
 #include "base/background_worker.h"
 #include "base/compat.h"
+#include "base/debug.h"
 #include "commands/command_run.h"
 #include "commands/command_text.h"
 
-static bool has_committed = false; /* has the command committed a write? */
-static bool ends_with_commit = false;
+static bool has_committed = false; /* may the command have had a lasting effect? */
+static bool part_is_local = false; /* can the current part have one only by writing here? */
 
+/* A transaction without an ID can still have written, for example to a foreign table. */
 static void
 track_commits(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_PREPARE)
-		has_committed |= TransactionIdIsValid(GetTopTransactionIdIfAny());
+		has_committed |= !part_is_local || TransactionIdIsValid(GetTopTransactionIdIfAny());
+}
+
+/* Log the duration of the part that has just ended, if the settings ask for that. */
+static void
+log_part_duration(void)
+{
+	char msecs[32];
+	int duration_log = check_log_duration(msecs, false);
+
+	if (duration_log == 1)
+		ereport(LOG, (errmsg("duration: %s ms", msecs), errhidestmt(true)));
+	else if (duration_log == 2)
+		ereport(LOG, (errmsg("duration: %s ms  statement: %s", msecs, debug_query_string),
+					  errhidestmt(true)));
 }
 
 /* Log the command if log_statement covers any of its statements. */
@@ -78,53 +94,88 @@ run_statement(RawStmt *raw, const char *sql, ParamListInfo params, QueryCompleti
 	disable_timeout(STATEMENT_TIMEOUT, false);
 }
 
+/*
+ * Run the statements from "start" to just before "end" as one part. Returns true if the last one's
+ * transaction is still open.
+ */
 static bool
-is_plain_commit(const Node *statement)
-{
-	const TransactionStmt *commit = (const TransactionStmt *) statement;
-
-	return IsA(statement, TransactionStmt) && commit->kind == TRANS_STMT_COMMIT && !commit->chain;
-}
-
-/* Run a command's statements. Returns true if the last one's transaction is still open. */
-static bool
-run_statements(const List *statements, const char *sql, ParamListInfo params,
-			   QueryCompletion *completion)
+run_part(const List *statements, int start, int end, const char *sql, ParamListInfo params,
+		 QueryCompletion *completion)
 {
 	MemoryContext context = CurrentMemoryContext;
-	int nsets = command_count_leading_sets(statements);
-	bool needs_block = list_length(statements) - nsets > 1;
+	bool needs_block = end - start > 1;
 	bool is_open = false;
 
-	for (int i = 0; i < list_length(statements); i++)
+	part_is_local = command_is_whole_part(list_nth_node(RawStmt, statements, start)->stmt);
+	for (int i = start; i < end; i++)
 	{
 		RawStmt *raw = list_nth_node(RawStmt, statements, i);
-		bool is_last = i == list_length(statements) - 1;
-		bool in_block = needs_block && i >= nsets;
 
 		if (!is_open)
 			StartTransactionCommand();
-		is_open = true;
 		MemoryContextSwitchTo(context);
-		if (is_last && is_plain_commit(raw->stmt) && IsTransactionBlock())
-		{
-			ends_with_commit = true;
-			SetQueryCompletion(completion, CMDTAG_COMMIT, 0);
-			break;
-		}
-		if (in_block)
+		if (needs_block)
 			BeginImplicitTransactionBlock();
 		run_statement(raw, sql, params, completion);
-		if (in_block && is_last)
+		if (needs_block && i == end - 1)
 			EndImplicitTransactionBlock();
-		is_open = i >= nsets && !IsA(raw->stmt, TransactionStmt) &&
-				  (MyXactFlags & XACT_FLAGS_NEEDIMMEDIATECOMMIT) == 0;
+		is_open =
+			!IsA(raw->stmt, TransactionStmt) && (MyXactFlags & XACT_FLAGS_NEEDIMMEDIATECOMMIT) == 0;
 		if (is_open)
 			CommandCounterIncrement();
 		else
 			CommitTransactionCommand();
 		MemoryContextSwitchTo(context);
 	}
+	return is_open || IsTransactionBlock();
+}
+
+/* Commit a part's open transaction, which may be a block that it has begun itself. */
+static void
+commit_part(void)
+{
+	MemoryContext context = CurrentMemoryContext;
+
+	if (IsTransactionBlock())
+		(void) EndTransactionBlock(false);
+	CommitTransactionCommand();
+	MemoryContextSwitchTo(context);
+}
+
+/*
+ * Run a command's parts. Returns true if the last one's transaction is still open. Raises 25001 if
+ * that is a block, and no COMMIT follows.
+ */
+static bool
+run_parts(const List *statements, const char *sql, ParamListInfo params,
+		  QueryCompletion *completion)
+{
+	bool has_run = false;
+	bool is_open = false;
+	int end;
+
+	for (int start = 0; start < list_length(statements); start = Max(end, start + 1))
+	{
+		end = command_part_end(statements, start);
+		if (end == start)
+			continue; /* a COMMIT, which takes effect when the next part begins */
+		if (is_open)
+			commit_part();
+		if (has_run)
+		{
+			log_part_duration();
+			DEBUG_POINT("command-part");
+		}
+		SetCurrentStatementStartTimestamp();
+		is_open = run_part(statements, start, end, sql, params, completion);
+		has_run = true;
+	}
+	if (command_is_commit(llast_node(RawStmt, statements)->stmt))
+		SetQueryCompletion(completion, CMDTAG_COMMIT, 0);
+	else if (IsTransactionBlock())
+		ereport(ERROR, (errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
+						errmsg("command ended inside a transaction block, and was rolled back"),
+						errhint("Add COMMIT, or remove BEGIN.")));
 	return is_open;
 }
 
@@ -144,10 +195,8 @@ command_run(const char *sql, Datum payload)
 	QueryCompletion completion = {CMDTAG_UNKNOWN};
 	JsonbValue tag = {.type = jbvString};
 	List *statements;
-	bool is_open;
 
 	params->params[0] = (ParamExternData) {payload, false, PARAM_FLAG_CONST, JSONBOID};
-	RegisterXactCallback(track_commits, NULL);
 	SetCurrentStatementStartTimestamp();
 	debug_query_string = sql;
 	statements = pg_parse_query(sql);
@@ -155,12 +204,8 @@ command_run(const char *sql, Datum payload)
 	log_statements(sql, statements);
 	CommitTransactionCommand();
 	MemoryContextSwitchTo(context);
-	is_open = run_statements(statements, sql, params, &completion);
-	if (IsTransactionBlock() && !ends_with_commit)
-		ereport(ERROR, (errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
-						errmsg("command ended inside a transaction block, and was rolled back"),
-						errhint("Add COMMIT, or remove BEGIN.")));
-	if (!is_open)
+	RegisterXactCallback(track_commits, NULL);
+	if (!run_parts(statements, sql, params, &completion))
 		background_worker_begin_xact();
 	MemoryContextSwitchTo(context);
 	tag.val.string.val = pstrdup(GetCommandTagName(completion.commandTag));
@@ -175,21 +220,11 @@ command_run(const char *sql, Datum payload)
 void
 command_run_commit(void)
 {
-	char msecs[32];
-	int duration_log;
-
-	if (ends_with_commit)
-		(void) EndTransactionBlock(false);
-	CommitTransactionCommand();
-	duration_log = check_log_duration(msecs, false);
-	if (duration_log == 1)
-		ereport(LOG, (errmsg("duration: %s ms", msecs), errhidestmt(true)));
-	else if (duration_log == 2)
-		ereport(LOG, (errmsg("duration: %s ms  statement: %s", msecs, debug_query_string),
-					  errhidestmt(true)));
+	commit_part();
+	log_part_duration();
 }
 
-/* Clean up after the command. Returns true if it has committed any write. */
+/* Clean up after the command. Returns true if repeating it could repeat an effect. */
 bool
 command_run_end(void)
 {

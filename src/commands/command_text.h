@@ -7,7 +7,10 @@
 
 #include "store/store_command.h"
 
-extern int command_count_leading_sets(const List *statements);
+extern bool command_is_commit(const Node *statement);
+extern bool command_is_whole_part(Node *statement);
+extern int command_part_end(const List *statements, int start);
+extern bool command_uses_payload(const char *sql);
 extern JobCommand command_from_arg(FunctionCallInfo fcinfo, int argno);
 
 #endif

@@ -28,7 +28,7 @@
 static const int enqueue_args[] = {ARG_PAYLOAD, ARG_NAME,       ARG_PRIORITY,     ARG_DELAY,
 								   ARG_RUN_AT,  ARG_EXPIRES_IN, ARG_MAX_ATTEMPTS, ARG_TIMEOUT,
 								   ARG_COST,    ARG_HEADERS,    ARG_AFTER,        ARG_AFTER_DEAD,
-								   ARG_BATCH};
+								   ARG_BATCH,   ARG_UNIQUE_KEY};
 
 /* Can the current user's commands go into this queue, which may be NULL? */
 static bool
@@ -68,7 +68,7 @@ create_queue(text *name, Datum role)
 		.expected = SPI_OK_INSERT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
-	QueueInfo *queue = command_queue_create(name, COMMANDS_ONE_OFF);
+	QueueInfo *queue = command_queue_create(name, NULL);
 	Datum values[] = {Int32GetDatum(queue->id), role};
 
 	(void) spi_run_standalone(&insert_handler, values, NULL);

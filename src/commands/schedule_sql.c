@@ -24,25 +24,36 @@
 #include "base/limits.h"
 #include "cache/handler_cache.h"
 #include "cache/spi.h"
+#include "commands/command_declaration.h"
 #include "commands/command_queue.h"
 #include "commands/command_text.h"
+#include "commands/command_zone.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-#define QUEUE_PREFIX "sql."
+/* Arguments of schedule_sql(). */
+enum
+{
+	ARG_NAME,
+	ARG_CRON,
+	ARG_COMMAND,
+	ARG_PAYLOAD,
+	ARG_TIMEZONE,
+	ARG_MISSED,
+	ARG_JITTER,
+	ARG_ENABLED,
+	ARG_ON_CONFLICT,
+	ARG_JOB_OPTIONS
+};
 
-/* Arguments of schedule_sql(), and those of schedule() that we supply. */
-#define ARG_NAME 0
-#define ARG_COMMAND 2
-#define ARG_MISSED 5
-#define SCHEDULE_ARG_QUEUE 2
-#define SCHEDULE_ARG_TIMEZONE 4
-#define SCHEDULE_ARG_OVERLAP 6
-#define SCHEDULE_ARG_ENABLED 8
-
-/* For each argument of schedule(), the position of the same argument in ours, or -1. */
-static const int schedule_args[NUM_SCHEDULE_ARGS] = {0, 1,  -1, 3,  4,  5,  -1, 6,  7,
-													 8, -1, 9,  10, 11, 12, 13, 14, -1};
+/* What a call would replace, or the defaults if there is no such schedule. */
+typedef struct PreviousSchedule
+{
+	text *timezone;
+	text *missed;
+	bool enabled;
+	bool has_payload; /* other than {} */
+} PreviousSchedule;
 
 /* Does the handler, which may be NULL, run its command as the current user? */
 static bool
@@ -55,12 +66,13 @@ is_confirmed_for_me(const HandlerInfo *handler)
 static bool
 has_command(QueueInfo *queue, const JobCommand *command)
 {
-	const HandlerInfo *handler =
-		command_queue_is_mine(queue, COMMANDS_SCHEDULED) ? handler_find(queue, NULL) : NULL;
+	CommandDeclaration stored;
 
-	return is_confirmed_for_me(handler) && handler->command &&
-		   strcmp(handler->command, command->sql) == 0 &&
-		   strcmp(handler->search_path, command->search_path) == 0;
+	return command_queue_is_mine(queue, COMMANDS_SCHEDULED) &&
+		   command_declaration_read(queue, &stored) &&
+		   role_ref_oid(stored.command.role) == GetUserId() &&
+		   strcmp(stored.command.sql, command->sql) == 0 &&
+		   strcmp(stored.command.search_path, command->search_path) == 0;
 }
 
 /*
@@ -77,7 +89,7 @@ check_queue(QueueInfo *queue)
 			 errmsg("queue \"%s\" belongs to another role", queue->name),
 			 !queue->commands ? errhint("Choose another name for the schedule.")
 			 : handler_count(queue) == 0
-				 ? errhint("It will be dropped when its last run has finished.")
+				 ? errhint("Try again when its last run has finished.")
 				 : errhint("Choose another name, or redefine the schedule after SET ROLE to its "
 						   "owner. To run it as your role, call jobq.unschedule() first.")));
 	if (queue->commands != COMMANDS_SCHEDULED)
@@ -87,27 +99,50 @@ check_queue(QueueInfo *queue)
 				 errhint("Choose another name for the schedule.")));
 }
 
-/* Lock and check the schedule's queue. Creates it if necessary, or replaces one that is unused. */
+/* Lock and check the schedule's queue. Creates it if necessary, or replaces another role's. */
 static void
-lock_queue(text *name)
+lock_queue(const ScheduleRequest *request)
 {
-	QueueInfo *queue = queue_find(name);
+	QueueInfo *queue = queue_find(request->queue);
 
-	if (queue && queue->commands && handler_count(queue) == 0)
-		(void) command_queue_drop_if_unused(name);
-	queue_lock_name(name, ExclusiveLock);
-	queue = queue_find(name);
-	if (queue)
-		check_queue(queue);
-	else
-		(void) command_queue_create(name, COMMANDS_SCHEDULED);
+	if (queue && handler_is_unscheduled(queue) && !command_queue_is_mine(queue, COMMANDS_SCHEDULED))
+		(void) command_queue_drop_if_unused(request->queue);
+	queue_lock_name(request->queue, ExclusiveLock);
+	queue = queue_find(request->queue);
+	if (queue == NULL)
+	{
+		(void) command_queue_create(request->queue, &request->timing.expr);
+		return;
+	}
+	check_queue(queue);
+	if (queue->paused && handler_is_unscheduled(queue))
+		ereport(WARNING, (errmsg("the command will not run, because queue \"%s\" is still paused",
+								 queue->name),
+						  errhint("Call jobq.resume_queue(%s).", quote_literal_cstr(queue->name))));
+}
+
+/* Cancel the queue's waiting jobs, and keep problems() from suggesting a retry of its dead ones. */
+static void
+retire_jobs(QueueInfo *queue)
+{
+	static SpiStatement mark_outdated = {
+		.sql = "UPDATE jobq_internal.dead_letter SET outdated = true, token = NULL"
+			   " WHERE queue_id = $1 AND NOT outdated",
+		.expected = SPI_OK_UPDATE,
+		.force_index_scan = true,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	Datum queue_id = Int32GetDatum(queue->id);
+
+	jobs_cancel_waiting(queue);
+	(void) spi_run_standalone(&mark_outdated, &queue_id, NULL);
 }
 
 /*
  * Store the command, which confirms the current user as its role.
  *
  * If the role wasn't confirmed before, another role may have chosen the payloads of the queue's
- * jobs. We cancel those that are waiting, and first_job keeps the rest from being retried.
+ * jobs. We retire those jobs, and first_job keeps any of them from being retried.
  */
 static void
 save_command(DbSlot *db, QueueInfo *queue, const JobCommand *command)
@@ -129,37 +164,81 @@ save_command(DbSlot *db, QueueInfo *queue, const JobCommand *command)
 					  CStringGetTextDatum(command->defined_by),
 					  Int64GetDatum(id_allocate(db))};
 
-	if (handler_count(queue) > 0 && !is_confirmed_for_me(handler_find(queue, NULL)))
-		jobs_cancel_waiting(queue);
+	if (!is_confirmed_for_me(handler_find(queue, NULL)))
+		retire_jobs(queue);
 	(void) spi_run_standalone(&upsert, values, NULL);
 }
 
-/*
- * Fill in timezone and enabled from the existing schedule if the call omits them. Someone who only
- * edits the SQL must not move its runs, or start a schedule that was switched off.
- */
-static void
-keep_timing(FunctionCallInfo call)
+/* Read the schedule that a call would replace. Only the current user's own command counts. */
+static PreviousSchedule
+read_previous(text *name, QueueInfo *queue)
 {
 	static SpiStatement query = {
-		.sql = "SELECT timezone, declared_enabled::int::bigint FROM jobq_internal.schedule"
-			   " WHERE name = $1",
+		.sql = "SELECT timezone, missed, declared_enabled::int::bigint,"
+			   " (payload <> '{}')::int::bigint FROM jobq_internal.schedule WHERE name = $1",
 		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TEXTOID}};
+	PreviousSchedule previous = {.timezone = cstring_to_text("UTC"), .enabled = true};
+	Datum value = PointerGetDatum(name);
 	SpiScope scope;
-	bool exists;
 
+	if (!command_queue_is_mine(queue, COMMANDS_SCHEDULED) || handler_is_unscheduled(queue))
+		return previous;
 	spi_begin(&scope);
-	exists = spi_run(&query, &call->args[ARG_NAME].value, NULL) > 0;
-	MemoryContextSwitchTo(scope.caller_context);
-	if (call->args[SCHEDULE_ARG_TIMEZONE].isnull)
-		call->args[SCHEDULE_ARG_TIMEZONE] =
-			(NullableDatum) {.value = CStringGetTextDatum(exists ? spi_text(0, 1) : "UTC")};
-	if (call->args[SCHEDULE_ARG_ENABLED].isnull)
-		call->args[SCHEDULE_ARG_ENABLED] =
-			(NullableDatum) {.value = BoolGetDatum(!exists || spi_int64(0, 2) != 0)};
+	if (spi_run(&query, &value, NULL) > 0)
+	{
+		MemoryContextSwitchTo(scope.caller_context);
+		previous =
+			(PreviousSchedule) {cstring_to_text(spi_text(0, 1)), cstring_to_text(spi_text(0, 2)),
+								spi_int64(0, 3) != 0, spi_int64(0, 4) != 0};
+	}
 	spi_end(&scope);
+	return previous;
+}
+
+/*
+ * Build the request for a call. timezone, missed and enabled keep their values if it omits them,
+ * because someone who only edits the SQL must not move its runs or switch them on. Raises 42P02 if
+ * the command would lose a payload that it reads.
+ */
+static ScheduleRequest
+build_request(FunctionCallInfo fcinfo, const JobCommand *command)
+{
+	ScheduleRequest request = {.overlap = cstring_to_text("skip"), .is_command = true};
+	PreviousSchedule previous;
+
+	arg_not_null(fcinfo, ARG_NAME, "name");
+	request.name =
+		arg_text(fcinfo, ARG_NAME, "name", JOBQ_MAX_QUEUE_NAME - strlen(JOBQ_COMMAND_QUEUE_PREFIX));
+	request.queue =
+		cstring_to_text(psprintf(JOBQ_COMMAND_QUEUE_PREFIX "%s", text_to_cstring(request.name)));
+	previous = read_previous(request.name, queue_find(request.queue));
+	request.timing = schedule_parse_timing(
+		optional_text_arg(fcinfo, ARG_CRON),
+		PG_ARGISNULL(ARG_TIMEZONE) ? previous.timezone : PG_GETARG_TEXT_PP(ARG_TIMEZONE));
+	request.payload = DatumGetJsonbP(PG_ARGISNULL(ARG_PAYLOAD)
+										 ? DirectFunctionCall1(jsonb_in, CStringGetDatum("{}"))
+										 : PG_GETARG_DATUM(ARG_PAYLOAD));
+	request.missed = PG_ARGISNULL(ARG_MISSED) ? previous.missed : PG_GETARG_TEXT_PP(ARG_MISSED);
+	request.jitter = schedule_read_jitter(fcinfo, ARG_JITTER);
+	request.enabled = PG_ARGISNULL(ARG_ENABLED) ? previous.enabled : PG_GETARG_BOOL(ARG_ENABLED);
+	request.on_conflict = arg_on_conflict(fcinfo, ARG_ON_CONFLICT, CONFLICT_REPLACE, false);
+	schedule_read_job_options(fcinfo, ARG_JOB_OPTIONS, &request);
+
+	if (text_equals(request.missed, cstring_to_text("all")))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("a command cannot make up all of its missed runs"),
+						errhint("Valid values for missed are \"last\" and \"skip\".")));
+	if (PG_ARGISNULL(ARG_PAYLOAD) && previous.has_payload &&
+		request.on_conflict == CONFLICT_REPLACE && command_uses_payload(command->sql))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_PARAMETER),
+						errmsg("the command uses $1, but the call would discard its payload"),
+						errhint("Pass the payload again, as the jobq.schedules view shows it. To "
+								"clear it, pass payload => '{}'.")));
+	if (!PG_ARGISNULL(ARG_TIMEZONE) || !text_equals(previous.timezone, cstring_to_text("UTC")))
+		command_zone_check(command->sql, GetUserId(), request.timing.tz);
+	return request;
 }
 
 /*
@@ -188,42 +267,26 @@ ensure_command(DbSlot *db, text *name, const JobCommand *command)
  * schedule_sql(name, cron, command, ...): create or update a schedule that runs a command as the
  * current role. The result is as for schedule().
  *
- * Errors: those of schedule(), command_from_arg(), command_queue_create() and check_queue().
+ * Errors: those of schedule(), command_from_arg(), build_request(), command_zone_check(),
+ * command_queue_create() and check_queue().
  */
 PG_FUNCTION_INFO_V1(jobq_schedule_sql);
 Datum
 jobq_schedule_sql(PG_FUNCTION_ARGS)
 {
-	LOCAL_FCINFO(call, NUM_SCHEDULE_ARGS);
 	DbSlot *db = check_call_allowed("schedule_sql", CALL_WRITES);
 	JobCommand command = command_from_arg(fcinfo, ARG_COMMAND);
+	ScheduleRequest request = build_request(fcinfo, &command);
 	TimestampTz next;
-	text *name;
 
-	arg_not_null(fcinfo, ARG_NAME, "name");
-	name = arg_text(fcinfo, ARG_NAME, "name", JOBQ_MAX_QUEUE_NAME - strlen(QUEUE_PREFIX));
-	name = cstring_to_text(psprintf(QUEUE_PREFIX "%s", text_to_cstring(name)));
-	if (!PG_ARGISNULL(ARG_MISSED) &&
-		text_equals(PG_GETARG_TEXT_PP(ARG_MISSED), cstring_to_text("all")))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("a command cannot make up all of its missed runs"),
-						errhint("Valid values for missed are \"last\" and \"skip\".")));
-	InitFunctionCallInfoData(*call, NULL, NUM_SCHEDULE_ARGS, InvalidOid, NULL, NULL);
-	for (int i = 0; i < NUM_SCHEDULE_ARGS; i++)
-		call->args[i] = schedule_args[i] < 0 ? (NullableDatum) {.isnull = true}
-											 : fcinfo->args[schedule_args[i]];
-	call->args[SCHEDULE_ARG_QUEUE] = (NullableDatum) {.value = PointerGetDatum(name)};
-	call->args[SCHEDULE_ARG_OVERLAP] = (NullableDatum) {.value = CStringGetTextDatum("skip")};
-	keep_timing(call);
-
-	if (!has_command(queue_find(name), &command))
+	if (!has_command(queue_find(request.queue), &command))
 	{
 		xact_call_begin(db);
-		lock_queue(name);
+		lock_queue(&request);
 		xact_call_end(false);
 	}
-	if (schedule_define(db, call, true, &next))
-		ensure_command(db, name, &command);
+	if (schedule_define(db, &request, &next))
+		ensure_command(db, request.queue, &command);
 	if (TIMESTAMP_IS_NOEND(next))
 		PG_RETURN_NULL();
 	PG_RETURN_TIMESTAMPTZ(next);

@@ -20,6 +20,7 @@
 #include "base/background_worker.h"
 #include "cache/installation.h"
 #include "hooks/commit.h"
+#include "hooks/extension_drop.h"
 #include "hooks/outbox_receiver.h"
 #include "jobs/claims/rate.h"
 #include "jobs/event_buffer.h"
@@ -170,6 +171,7 @@ xact_callback(XactEvent event, void *arg)
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		background_worker_reset_role();
 	outbox_receiver_at_xact_event(event);
+	extension_drop_at_xact_event(event);
 	handle_xact_event(event);
 	handler_run_set_committing(event == XACT_EVENT_PRE_COMMIT);
 }

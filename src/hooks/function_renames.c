@@ -17,7 +17,7 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 
-#include "admin/role_commands.h"
+#include "admin/role_ddl.h"
 #include "base/args.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"

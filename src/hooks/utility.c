@@ -9,6 +9,7 @@
 
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
+#include "catalog/pg_extension.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_subscription.h"
 #include "commands/extension.h"
@@ -16,9 +17,10 @@
 #include "tcop/utility.h"
 
 #include "admin/adopt.h"
-#include "admin/role_commands.h"
-#include "background/database_commands.h"
+#include "admin/role_ddl.h"
+#include "background/database_ddl.h"
 #include "base/role_session.h"
+#include "hooks/extension_drop.h"
 #include "hooks/function_renames.h"
 #include "hooks/owner_grants.h"
 #include "hooks/owner_guard.h"
@@ -112,12 +114,11 @@ process_utility(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 	copy_relid = get_copy_target(pstmt->utilityStmt);
 	if (OidIsValid(copy_relid))
 		write_guard_check_copy(copy_relid);
-	dropped_db_oid =
-		database_commands_prepare(pstmt->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
+	dropped_db_oid = database_ddl_prepare(pstmt->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
 	if (tag == T_AlterSubscriptionStmt || tag == T_DropSubscriptionStmt)
 		adopt_restore_subscriber_marker();
 	if (tag == T_DropOwnedStmt)
-		role_commands_pre_drop_owned((DropOwnedStmt *) pstmt->utilityStmt);
+		role_ddl_pre_drop_owned((DropOwnedStmt *) pstmt->utilityStmt);
 	run_utility_statement(pstmt, sql, read_only_tree, context, params, environment, dest,
 						  completion);
 
@@ -129,7 +130,7 @@ process_utility(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 		owner_guard_check_members((AlterExtensionContentsStmt *) pstmt->utilityStmt);
 	if (tag == T_ReassignOwnedStmt || tag == T_DropOwnedStmt || tag == T_AlterOwnerStmt ||
 		tag == T_CreateFunctionStmt)
-		role_commands_post_utility(pstmt->utilityStmt);
+		role_ddl_post_utility(pstmt->utilityStmt);
 	if (tag == T_AlterRoleSetStmt || tag == T_AlterDatabaseSetStmt)
 		role_session_settings_altered();
 	if (OidIsValid(copy_relid) && completion && completion->nprocessed > 0)
@@ -151,14 +152,16 @@ on_object_access(ObjectAccessType access, Oid catalog, Oid object, int column, v
 		owner_guard_check_object(catalog, object);
 		table_guard_check_object(access, catalog, object);
 		if (catalog == ProcedureRelationId)
-			role_commands_record_owner_change(object);
+			role_ddl_record_owner_change(object);
 		if (catalog == SubscriptionRelationId)
 			subscription_guard_check(object);
 	}
 	if (access == OAT_POST_ALTER)
 		function_renames_record(catalog, object);
 	if (access == OAT_DROP && catalog == AuthIdRelationId)
-		role_commands_check_drop(object);
+		role_ddl_check_drop(object);
+	if (access == OAT_DROP && catalog == ExtensionRelationId)
+		extension_drop_record(object);
 }
 
 /* Install the hooks. Called once, from _PG_init(). */

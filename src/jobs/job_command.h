@@ -6,5 +6,8 @@
 #include "store/store_command.h"
 
 extern void job_command_save(const QueueInfo *queue, int64 job_id, const JobCommand *command);
+extern bool job_command_is_scheduled_run(const QueueInfo *queue, NullableDatum headers);
+extern void job_command_check_new_payload(const QueueInfo *queue, NullableDatum headers);
+extern bool job_command_is_obsolete(QueueInfo *queue, int64 job_id);
 
 #endif

@@ -34,7 +34,7 @@ drop_command_queues_run(TaskContext *task)
 	/* This is never urgent, so don't hold up the other tasks behind someone's migration. */
 	(void) set_config_option("lock_timeout", "20ms", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL,
 							 true, 0, false);
-	foreach (lc, command_queue_list_unused())
+	foreach (lc, command_queue_list_unused(clock_now(), &task->next_run_at))
 	{
 		ErrorData *error;
 

@@ -1,19 +1,19 @@
 /*-------------------------------------------------------------------------
  *
  * explain_commands.c
- *		Diagnose SQL commands that are waiting for a process, or that raised a warning.
+ *		Diagnose SQL commands that are waiting for a process, have failed, or raised a warning.
  *
- * Messages never quote a command or its notices, since those are job contents.
+ * A command's text, notices and errors are job contents, which only the queue's readers may see.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
 #include "catalog/pg_type.h"
-#include "miscadmin.h"
+#include "utils/builtins.h"
 #include "utils/timestamp.h"
 
-#include "base/guc.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/explain_commands.h"
 #include "monitoring/queue_stats.h"
@@ -28,12 +28,7 @@ explain_command_capacity(ReasonList *list, const QueueInfo *queue)
 {
 	CommandCapacity capacity = command_slot_capacity();
 	TimestampTz cutoff = GetCurrentTimestamp() - NEXT_CLAIM_GRACE_USECS;
-	const char *advice =
-		capacity.limit < jobq_max_commands
-			? psprintf("max_worker_processes (%d) is too low for jobq.max_commands (%d). Raise it"
-					   " and restart the server.",
-					   max_worker_processes, jobq_max_commands)
-			: psprintf("Consider raising jobq.max_commands (currently %d).", jobq_max_commands);
+	const char *advice = command_slot_advice();
 
 	if (queue->commands == COMMANDS_SCHEDULED &&
 		executor_slot_count_for_queue(MyDatabaseId, queue->id) > 0)
@@ -58,7 +53,7 @@ explain_command_capacity(ReasonList *list, const QueueInfo *queue)
 
 /*
  * Report the queues in the queue_ids array whose commands raised a WARNING without failing. For a
- * schedule, only its latest finished run counts. One-off commands count while they are kept.
+ * schedule, only its latest finished run counts. One-off commands count for a day.
  *
  * The caller must have called spi_begin(). Messages are allocated in "context".
  */
@@ -93,4 +88,34 @@ explain_command_warnings(ReasonList *list, Datum queue_ids, MemoryContext contex
 		problem->job_id = job_id;
 		problem->njobs = spi_int64(row, 4);
 	}
+}
+
+/*
+ * If a problem quotes a command's error, replace that line with the server's message, provided that
+ * the user can read the job. Must not be called inside an SPI scope.
+ */
+void
+explain_command_error(Reason *problem)
+{
+	static SpiStatement query = {.sql = "SELECT jobq._error_summary(last_error) FROM jobq.job($1)"
+										" WHERE last_error IS NOT NULL",
+								 .expected = SPI_OK_SELECT,
+								 .nargs = 1,
+								 .argtypes = {INT8OID}};
+	QueueInfo *queue = problem->description && problem->job_id != 0 && problem->queue
+						   ? queue_find(cstring_to_text(problem->queue))
+						   : NULL;
+	Datum job_id = Int64GetDatum(problem->job_id);
+	SpiScope scope;
+
+	if (queue == NULL || !queue->commands || !privileges_held(queue, PRIVILEGES_TO_READ))
+		return;
+	spi_begin(&scope);
+	if (spi_run(&query, &job_id, NULL) > 0)
+	{
+		MemoryContextSwitchTo(scope.caller_context);
+		problem->message = pstrdup(problem->description);
+		reason_append_error(problem, spi_text(0, 1));
+	}
+	spi_end(&scope);
 }

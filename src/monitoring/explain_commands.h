@@ -7,5 +7,6 @@
 
 extern void explain_command_capacity(ReasonList *list, const QueueInfo *queue);
 extern void explain_command_warnings(ReasonList *list, Datum queue_ids, MemoryContext context);
+extern void explain_command_error(Reason *problem);
 
 #endif

@@ -15,6 +15,7 @@
 #include "cache/queue_cache.h"
 #include "cache/schedule_owner.h"
 #include "cache/spi.h"
+#include "jobs/job_command.h"
 #include "monitoring/explain_schedules.h"
 #include "store/error_kind.h"
 
@@ -155,19 +156,19 @@ explain_failed_schedule_run(ReasonList *list, uint64 row, const char *schedule, 
 {
 	int64 job_id = spi_int64(row, COLUMN_JOB);
 	bool is_dead = strcmp(spi_text(row, COLUMN_KIND), "dead") == 0;
+	QueueInfo *queue = queue_find(cstring_to_text(spi_text(row, COLUMN_QUEUE)));
 	Reason *problem;
 
 	reason_add(list, "dead_schedule", "Job " INT64_FORMAT " from schedule \"%s\" %s at %s.", job_id,
 			   schedule, is_dead ? "failed permanently" : "expired",
 			   reason_format_time(spi_int64(row, COLUMN_SINCE)));
-	if (spi_int64(row, COLUMN_DEAD_LETTER) != 0)
+	if (spi_int64(row, COLUMN_DEAD_LETTER) != 0 &&
+		!(queue && job_command_is_obsolete(queue, job_id)))
 		reason_set_fix(list, "redrive",
 					   reason_format_args("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
 										  reason_quote_json(spi_text(row, COLUMN_QUEUE)), job_id));
 	else if (spi_int64(row, COLUMN_LIVE_JOB) == 0)
 	{
-		const QueueInfo *queue = queue_find(cstring_to_text(spi_text(row, COLUMN_QUEUE)));
-
 		reason_set_fix(list, "run_schedule",
 					   reason_format_args("{\"name\": %s}", reason_quote_json(schedule)));
 		if (is_dead && queue && queue->dead_letter_queue != 0)

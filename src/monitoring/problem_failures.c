@@ -199,6 +199,8 @@ report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary 
 		problem_attach_dead_job(scan, cause->ids[i], cause->mixed_kinds ? NULL : cause->error);
 		appendStringInfo(&ids, "%s" INT64_FORMAT, i > 0 ? "," : "", cause->ids[i]);
 	}
+	if (cause->mixed_kinds && stats->queue->commands)
+		return; /* they may be unrelated SQL */
 	if (cause->nids > 0 && cause->ids_truncated && !cause->mixed_kinds)
 		reason_set_fix(&scan->list, "redrive",
 					   reason_format_args("{\"queue\": %s, \"error_kind\": %s, \"max_jobs\": %d}",

@@ -33,6 +33,7 @@
 #include "base/counters.h"
 #include "base/limits.h"
 #include "base/result.h"
+#include "cache/handler_cache.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -99,7 +100,7 @@ check_stalled_commits(ProblemScan *scan)
 	last_problem(scan)->since = since;
 }
 
-/* Remove queues that the user can't monitor from the scan, and compute totals for the rest. */
+/* Remove unscheduled queues, and those that the user can't monitor. Compute totals for the rest. */
 static void
 filter_visible_queues(ProblemScan *scan)
 {
@@ -108,7 +109,8 @@ filter_visible_queues(ProblemScan *scan)
 
 	for (int i = 0; i < scan->nqueues; i++)
 	{
-		if (!privileges_held(scan->stats[i].queue, PRIVILEGES_TO_MONITOR))
+		if (!privileges_held(scan->stats[i].queue, PRIVILEGES_TO_MONITOR) ||
+			handler_is_unscheduled(scan->stats[i].queue))
 			continue;
 		scan->has_cool_downs |= scan->stats[i].queue->has_group_cool_downs;
 		scan->npending += Max(scan->stats[i].counts[COUNT_PENDING], 0) +
@@ -308,7 +310,10 @@ problems_common(FunctionCallInfo fcinfo, const char *function, int columns)
 	}
 	find_problems(&scan, all_queues);
 	for (int i = 0; i < scan.list.count; i++)
+	{
+		explain_command_error(&scan.list.reasons[i]);
 		emit_problem_row(rsinfo, &scan.list.reasons[i]);
+	}
 	return (Datum) 0;
 }
 

@@ -36,7 +36,6 @@
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
 #include "monitoring/reason.h"
-#include "store/error_kind.h"
 
 /* Errors quoted in a message are truncated to this many characters. */
 #define MAX_QUOTED_ERROR_CHARS 200
@@ -197,8 +196,6 @@ reason_append_error(Reason *reason, const char *line)
 {
 	reason->description = reason->message;
 	reason->message = psprintf("%s Last error: %s", reason->message, reason_format_error(line));
-	if (strncmp(line, COMMAND_FAILED, strlen(COMMAND_FAILED)) == 0)
-		reason->message = psprintf("%s. See the job's last_error.", reason->message);
 }
 
 /* Format a timestamp using the session's settings, truncated to whole seconds. */

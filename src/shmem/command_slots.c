@@ -42,14 +42,34 @@ count_permanent_workers(void)
 	return n;
 }
 
+/* Return how many commands the server can run at once. */
+int
+command_slot_limit(void)
+{
+	int wanted = jobq_max_commands < 0 ? max_worker_processes / 2 : jobq_max_commands;
+	int available = max_worker_processes - count_permanent_workers() - RESERVED_WORKER_SLOTS;
+
+	return Max(Min(wanted, available), 0);
+}
+
+/* Return a sentence that says how to raise that limit. */
+const char *
+command_slot_advice(void)
+{
+	if (command_slot_limit() == jobq_max_commands)
+		return psprintf("Consider raising jobq.max_commands (currently %d).", jobq_max_commands);
+	return psprintf("Raise max_worker_processes (currently %d), on any standbys first, and restart"
+					" the server.",
+					max_worker_processes);
+}
+
 /* Return how many commands the server can run, and how many it is running or starting. */
 CommandCapacity
 command_slot_capacity(void)
 {
-	int available = max_worker_processes - count_permanent_workers() - RESERVED_WORKER_SLOTS;
-	CommandCapacity capacity = {.limit = Max(Min(jobq_max_commands, available), 0)};
+	CommandCapacity capacity = {.limit = command_slot_limit()};
 
-	capacity.one_off_limit = Max(capacity.limit / 2, 1);
+	capacity.one_off_limit = Max((capacity.limit + 1) / 2, 1);
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
 	for (int i = jobq_max_executors; i < NUM_EXECUTOR_SLOTS; i++)
 	{
@@ -130,6 +150,17 @@ command_slot_mark_claimed(int slot)
 	LWLockRelease(&jobq_shared->executor_lock);
 	if (jobq_executors[slot].commands == COMMANDS_ONE_OFF)
 		shmem_wake_launcher();
+}
+
+/* Cancel the commands that are running in a database. Cannot fail. */
+void
+command_slot_cancel_all(Oid db_oid)
+{
+	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
+	for (int i = jobq_max_executors; i < NUM_EXECUTOR_SLOTS; i++)
+		if (jobq_executors[i].db_oid == db_oid)
+			jobq_executors[i].cancel_requested = true;
+	LWLockRelease(&jobq_shared->executor_lock);
 }
 
 /* Tell the launcher that a command has become ready. Cannot fail. */

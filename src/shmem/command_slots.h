@@ -15,10 +15,13 @@ typedef struct CommandCapacity
 	TimestampTz one_offs_full_at;
 } CommandCapacity;
 
+extern int command_slot_limit(void);
+extern const char *command_slot_advice(void);
 extern CommandCapacity command_slot_capacity(void);
 extern void command_slot_record_usage(const CommandCapacity *capacity);
 extern bool command_slot_reserve(int slot, QueueSlot *queue, Oid role, int64 nready);
 extern void command_slot_mark_claimed(int slot);
+extern void command_slot_cancel_all(Oid db_oid);
 extern void command_slot_wake(QueueSlot *queue);
 extern void command_slot_retry_later(QueueSlot *queue, bool start_failed);
 extern int command_slot_count_queues(void);

@@ -107,7 +107,23 @@ no dependencies or batch of its own, as rerun() requires.';
 CREATE FUNCTION jobq._error_summary(error text)
 	RETURNS text LANGUAGE sql IMMUTABLE
 RETURN split_part(regexp_replace(ltrim(error, E' \r\n'),
-	E'^SQL command failed( [(]SQLSTATE .{5}[)])\nERROR: ([^\n]*)', E'\\2\\1'), E'\n', 1);
+	E'^SQL command failed( [(]SQLSTATE .{5}[)])[^\n]*\nERROR: ([^\n]*)', E'\\2\\1'), E'\n', 1);
 COMMENT ON FUNCTION jobq._error_summary IS
 'Internal: returns the line of an error to show in a list. That is its first line, except that a SQL
 command''s message is on the second, where it stays out of error kinds and events.';
+
+CREATE VIEW jobq.schedule_status AS
+SELECT s.name, s.cron, date_trunc('second', s.next_run_at) AS next_run_at,
+	s.last_job_state AS last_run,
+	(SELECT date_trunc('milliseconds', o.duration) FROM jobq_internal.last_outcome o
+		WHERE o.negated_id = -s.last_job_id) AS duration,
+	left(jobq._error_summary(coalesce(s.last_error, s.last_job_error)), 40) AS error
+FROM jobq.schedules s;
+COMMENT ON VIEW jobq.schedule_status IS
+'Summarizes each schedule in a row that fits a terminal. See the `schedules` view for the rest.';
+COMMENT ON COLUMN jobq.schedule_status.next_run_at IS 'NULL if the schedule is not active.';
+COMMENT ON COLUMN jobq.schedule_status.last_run IS
+'State of the most recent job. Skipped runs don''t count.';
+COMMENT ON COLUMN jobq.schedule_status.duration IS 'How long that job''s last attempt took.';
+COMMENT ON COLUMN jobq.schedule_status.error IS
+'The start of that job''s error, or of the reason why the schedule could not enqueue one.';

@@ -186,4 +186,4 @@ ALTER TABLE jobq_internal.schedule ADD CONSTRAINT well_formed CHECK (
 		(options ->> 'cost')::int, (options ->> 'timeout')::interval,
 		(options ->> 'expires_in')::interval) >= 0);
 ALTER TABLE jobq_internal.schedule_run ADD CONSTRAINT well_formed CHECK (
-	outcome IN ('enqueued', 'skipped', 'missed', 'failed', 'paused', 'resumed'));
+	outcome IN ('enqueued', 'skipped', 'missed', 'failed', 'paused', 'resumed', 'unscheduled'));

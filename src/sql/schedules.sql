@@ -47,7 +47,8 @@ COMMENT ON FUNCTION jobq.unschedule IS
 schedule does not exist, or you have no privilege on its queue.
 
 For a schedule from schedule_sql(), it cancels the runs that haven''t started, and lets one that has
-finish. The command''s queue is then dropped, with all of its jobs.
+finish. The command''s queue is dropped an hour later. If its role declares the command again before
+then, it gets back the queue''s settings, grants and history, but cannot retry the earlier runs.
 
 Errors: 42501 if you have a privilege on its queue, but not `manage`.';
 
@@ -59,7 +60,16 @@ COMMENT ON FUNCTION jobq.schedule_next IS
 'Previews a cron expression by returning up to `n` (1 to 100,000) run times after start_after. It is
 read-only and works on a standby.';
 
--- Unlike schedule(), the next three functions do not change the schedule's owner.
+-- Unlike schedule(), the next four functions do not change the schedule's owner.
+CREATE FUNCTION jobq.alter_schedule(name text, cron text DEFAULT NULL, timezone text DEFAULT NULL)
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_schedule';
+COMMENT ON FUNCTION jobq.alter_schedule IS
+'Changes when a schedule runs, and keeps its owner and all else. A NULL argument keeps its value.
+Returns the next run time, as schedule() does. Declaring the schedule again overrides the change,
+except that schedule_sql() keeps a `timezone` that you omit.
+
+Errors: 22023 as for schedule() and schedule_sql(); 42704 and 42501 as for run_schedule().';
+
 CREATE FUNCTION jobq.run_schedule(name text)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_schedule';
 COMMENT ON FUNCTION jobq.run_schedule IS
@@ -228,7 +238,8 @@ COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 - missed: jobq was not running or the schedule was more than three hours overdue, and the `missed`
   policy or expires_in dropped this run.
 - failed: Enqueueing the job failed.
-- paused, resumed: Someone called pause_schedule() or resume_schedule().';
+- paused, resumed: Someone called pause_schedule() or resume_schedule().
+- unscheduled: Someone removed the command, before it was declared again.';
 COMMENT ON COLUMN jobq.schedule_runs.job_state IS
 'The job''s state as in the jobs view, or `deleted` if it was deleted before finishing. It remains
 available after the job''s retention period. NULL if the run has no job.';
@@ -245,7 +256,7 @@ COMMENT ON COLUMN jobq.schedule_runs.warning IS
 COMMENT ON COLUMN jobq.schedule_runs.command IS 'The SQL command that ran, if the run has started.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS
 'The error for a failed run, the unfinished job for a skipped run, or the start of the gap for
-missed runs. For a manual pause, resume or run, the role that made the call.';
+missed runs. For a manual pause, resume, run or removal, the role that made the call.';
 
 -- A missed run, or a run whose job is dead or expired, is reported until a later job completes. A
 -- manual run or a redrive clears the problem immediately, as does cancelling or deleting the dead

@@ -211,8 +211,9 @@ store_error_kind(const text *error)
 	char *kind = palloc(end - pos + 1);
 	char *dst = kind;
 
-	/* This line has only a SQLSTATE, which we would mask if it had a letter. */
-	if (end - pos == strlen(COMMAND_FAILED " (SQLSTATE 42P01)") &&
+	/* This line has only a SQLSTATE and, since 1.0.0-rc4, a hash. We would mask both. */
+	if ((end - pos == strlen(COMMAND_FAILED " (SQLSTATE 42P01)") ||
+		 end - pos == strlen(COMMAND_FAILED " (SQLSTATE 42P01) #0123abcd")) &&
 		strncmp(pos, COMMAND_FAILED, strlen(COMMAND_FAILED)) == 0)
 		return cstring_to_text_with_len(pos, end - pos);
 	while (pos < end)

@@ -191,6 +191,15 @@ store_job_set_payload(TupleTableSlot *row, Datum payload, int64 size_bound)
 	row->tts_isnull[bytes.column - 1] = bytes.isnull;
 }
 
+/* Give a job another payload. */
+void
+store_job_replace_payload(StoreTable *t, TupleTableSlot *job, Datum payload)
+{
+	ColumnUpdate values[] = {{Anum_job_payload, payload, false}, payload_bytes_column(payload, 0)};
+
+	update_columns(t, job, values, lengthof(values));
+}
+
 /* Advance a job's round and reset its counters. A NULL payload or headers keeps the old value. */
 void
 store_job_next_round(StoreTable *t, TupleTableSlot *job, const Jsonb *payload, const Jsonb *headers)

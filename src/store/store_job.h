@@ -28,6 +28,7 @@ extern void store_job_set_returned(StoreTable *t, TupleTableSlot *job, const tex
 extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes,
 								  int extra_free_attempts);
 extern void store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column);
+extern void store_job_replace_payload(StoreTable *t, TupleTableSlot *job, Datum payload);
 extern void store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at);
 extern bool store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 token);
 extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, const Lease *lease,

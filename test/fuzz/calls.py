@@ -30,6 +30,8 @@ COMMANDS = (
     "DO $$BEGIN RAISE NOTICE 'canary-%', 'message'; RAISE 'canary-%', 'message'; END$$",
     "DO $$BEGIN RAISE serialization_failure; END$$",
     "VACUUM public.things",
+    "SELECT {check}; COMMIT; VACUUM public.things; RESET ALL; SELECT {check}; COMMIT",
+    "BEGIN; SELECT {check}; COMMIT AND CHAIN; ROLLBACK; COMMIT; COMMIT; SELECT {check}",
     "SELECT jobq.enqueue_sql('SELECT')",
 )
 # Texts that are hostile as commands, but can affect only their own session and database.

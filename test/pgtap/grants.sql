@@ -180,6 +180,7 @@ INSERT INTO expected
 		('unschedule', NULL, $$SELECT jobq.unschedule('{q} schedule')$$),
 		('run_schedule', 'm', $$SELECT jobq.run_schedule('{q} schedule') > 0$$),
 		('pause_schedule', 'm', $$SELECT jobq.pause_schedule('{q} schedule')$$),
+		('alter_schedule', 'm', $$SELECT jobq.alter_schedule('{q} schedule', '@yearly')$$),
 		('resume_schedule', 'm', $$SELECT jobq.resume_schedule('{q} schedule')$$),
 		('end_leases', 'm', $$SELECT jobq.end_leases('{q} worker', '{q}')$$),
 		('end_leases', NULL, $$SELECT jobq.end_leases('{q} worker')$$),

@@ -13,6 +13,7 @@ from model import Refused, refuse_if, require
 from server import REFUSALS
 
 WALKS, STEPS = 5, 100
+CRON = "0 0 29 2 *"
 MEMBERS = {"ann": {"ann", "deputy"}, "bob": {"bob"}, "deputy": {"deputy"}}
 SETUP = """CREATE ROLE ann LOGIN; CREATE ROLE bob LOGIN; CREATE ROLE deputy LOGIN IN ROLE ann;
     GRANT USAGE ON SCHEMA jobq TO PUBLIC; GRANT EXECUTE ON FUNCTION jobq.create_queue TO PUBLIC"""
@@ -21,6 +22,7 @@ PLAIN = """SELECT jobq.create_queue('plain', max_attempts => 1),
 CALLS = {
     "schedule_sql": "schedule_sql(%(name)s, '0 0 29 2 *', %(text)s)",
     "schedule": "schedule(%(name)s, '0 0 29 2 *', %(queue)s)",
+    "alter_schedule": "alter_schedule(%(name)s, %(cron)s)",
     "unschedule": "unschedule(%(name)s)",
     "run_schedule": "run_schedule(%(name)s)",
     "enqueue_sql": "enqueue_sql(%(text)s, after => %(after)s::bigint[])",
@@ -32,7 +34,7 @@ CALLS = {
     "cancel": "cancel(%(job)s)",
 }
 QUEUES = "SELECT queue, owner::text, max_attempts FROM jobq.queues"
-SCHEDULES = "SELECT name, queue, command FROM jobq.schedules"
+SCHEDULES = "SELECT name, queue, command, cron FROM jobq.schedules"
 JOBS = """SELECT job_id, j.queue, j.state, command FROM jobq.jobs j
     LEFT JOIN jobq.commands USING (job_id) WHERE j.state IN ('ready', 'pending')"""
 
@@ -64,15 +66,20 @@ class Commands:
         manages_schedule = target and c.role in self.queues[target].managers
         if function == "schedule_sql":
             refuse_if(target == "plain" or target and self.queues[own].owner != c.role)
+            if own in self.queues and self.queues[own].owner != c.role:
+                del self.queues[own]  # it was unscheduled, and only its role can revive it
             self.add_queue(own, c.role)
-            self.schedules[c.name] = own, c.text
+            self.schedules[c.name] = own, c.text, CRON
         elif function == "schedule":
             refuse_if(target == own or c.queue != "plain")
-            self.schedules[c.name] = "plain", None
+            self.queues.pop(own, None)
+            self.schedules[c.name] = "plain", None, CRON
+        elif function == "alter_schedule":
+            refuse_if(not manages_schedule)
+            self.schedules[c.name] = *self.schedules[c.name][:2], c.cron
         elif function == "unschedule":
             refuse_if(not manages_schedule)
             if self.schedules.pop(c.name)[0] == own:
-                del self.queues[own]
                 self.jobs = {i: job for i, job in self.jobs.items() if job.queue != own}
         elif function == "run_schedule":
             refuse_if(not manages_schedule)
@@ -83,6 +90,7 @@ class Commands:
             self.add_job(c, f"sql@{c.role}", c.text, c.after or ())
         elif function == "enqueue":
             refuse_if("@" in c.queue or c.queue != "plain" and c.role not in queue.members)
+            refuse_if(c.queue not in ("plain", *(q for q, *_ in self.schedules.values())))
             self.add_job(c, c.queue)
         elif function == "alter_queue":
             refuse_if(c.role not in queue.managers)
@@ -105,6 +113,7 @@ class Commands:
             role=role,
             name=rng.choice("xy"),
             queue=rng.choice(list(self.queues)),
+            cron=f"0 {rng.randrange(2)} 29 2 *",
             text=f"SELECT {rng.randrange(3)}",
             after=rng.sample(own, min(len(own), rng.randrange(3))) or None,
             job=rng.choice(list(self.jobs) or [None]),

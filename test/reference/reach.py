@@ -15,7 +15,7 @@ LEFT_OUT = {
     "Runs in a background process, whose timing a walk cannot control.": """
         *_handler *_handlers *_outbox drain_worker undrain_worker""",
     "commands.py walks through these. Their options are those of enqueue() and schedule().": """
-        enqueue_sql schedule_sql""",
+        enqueue_sql schedule_sql alter_schedule""",
     "Prevents its transaction from committing.": "test_settle",
     "Affects only when a schedule fires, which test/fuzz/cron covers.": """
         pause_schedule resume_schedule unschedule schedule(timezone) schedule(jitter)""",

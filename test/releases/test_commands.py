@@ -1,5 +1,7 @@
 """SQL commands work in an updated database, and survive its dump and restore."""
 
+import pytest
+from application import count_states, retry_now
 from cluster import CURRENT, Cluster, wait_for
 from test_finish import restore
 
@@ -45,3 +47,25 @@ def test_commands_after_update_and_restore(old):
         call("run_now(%s::bigint[])", [delayed])
         enqueue("restored")
         expect("scheduled", "at once", "scheduled", "delayed", "dependent", "restored")
+
+
+def test_commands_of_the_old_release(old):
+    if old.build.version < "1.0.0-rc3":
+        pytest.skip("that release has no commands")
+    script = f"SET TimeZone = 'UTC'; {WRITE}; COMMIT"
+    with Cluster(old.build, old.cluster) as cluster:
+        cluster.start()
+        cluster.sql("CREATE TABLE written (payload text, role name)")
+        call = """SELECT jobq.schedule_sql('write', '0 0 29 2 *', %s, '"scheduled"', 'Asia/Tokyo'),
+            jobq.pause_queue('sql.write'), jobq.run_schedule('write'),
+            jobq.enqueue('sql.write', '"own"'), jobq.enqueue_sql(%s, '"delayed"', delay => '1 d')"""
+        cluster.sql(call, script, script)
+        cluster.stop()
+        cluster.start(CURRENT)
+        cluster.update()
+        cluster.sql("SELECT jobq.resume_queue('sql.write')")
+        retry_now(cluster, "sql@postgres")
+        wait_for(lambda: count_states(cluster, "sql.write"), {"completed": 2})
+        cluster.sql("SELECT jobq.run_schedule('write')")
+        query = "SELECT payload FROM written ORDER BY 1"
+        wait_for(lambda: cluster.column(query), ["delayed", "own", "scheduled", "scheduled"])

@@ -36,6 +36,8 @@ COMMANDS = (
     "DO 'BEGIN PERFORM stress.command(); END'",
     "SET work_mem = '1MB'; SELECT stress.command(); SELECT pg_sleep(0.1), $1",
     "BEGIN; SELECT stress.command(); COMMIT",
+    "VACUUM (TRUNCATE off) stress.ran; SET work_mem = '1MB'; SELECT stress.command(); COMMIT",
+    "SELECT pg_sleep(0.1); COMMIT; SELECT stress.command()",
 )
 
 

@@ -46,7 +46,10 @@ subtest 'a rollback is counted only if the dequeue returned a job' => sub {
 		[ 'fifo', q{dequeue('fifo')}, '', $group ],
 		[ 'parallel', q{dequeue('parallel')}, ', group_concurrency => 2', $group ],
 		[ 'any', q{dequeue_any('{any}')} ],
-		[ 'json', q{_dequeue_any('{json}', 1, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 1, protocol => 1)} ],
+		[
+			'json',
+			q{_dequeue_any('{json}', 1, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 1, protocol => 1)}
+		],
 		[ 'next', q{complete_and_dequeue(NULL, NULL, 'next')} ])
 	{
 		my ($queue, $call, @options) = @$case;

@@ -62,6 +62,58 @@ subtest transactions => sub {
 	}
 };
 
+# Each case has the state or refusal, and the number of rows that it leaves.
+subtest scripts => sub {
+	my $write = q{INSERT INTO t VALUES ('script')};
+	my $conflict =
+	  q{DO $$BEGIN IF nextval('s') = 1 THEN RAISE serialization_failure; END IF; END$$};
+	$me->query(
+		qq{CREATE PROCEDURE commits() LANGUAGE plpgsql AS \$\$BEGIN $write; COMMIT; END\$\$;
+		CREATE TABLE whole (n int) PARTITION BY LIST (n); CREATE TABLE one PARTITION OF whole FOR VALUES IN (1)}
+	);
+	for (
+		[ "$write; COMMIT; VACUUM t", 'completed 1' ],
+		[ "$write; VACUUM t", '25001 0' ],
+		[ q{SET LOCAL lock_timeout = '1s'; REINDEX TABLE CONCURRENTLY t}, '25001 0' ],
+		[ 'BEGIN; VACUUM t; COMMIT', '25001 0' ],
+		[ "VACUUM t; VACUUM parent; REINDEX TABLE CONCURRENTLY parent; $write", 'completed 1' ],
+		[ 'ALTER TABLE whole DETACH PARTITION one CONCURRENTLY; DROP TABLE one', 'completed 0' ],
+		[ 'CALL commits(); COMMIT; CALL commits(); COMMIT', 'completed 2' ],
+		[ 'CALL commits(); CALL commits()', 'dead 0' ],
+		[ "BEGIN; $write; COMMIT; SET lock_timeout = '5s'; VACUUM t", 'completed 1' ],
+		[ "BEGIN; $write; COMMIT AND CHAIN; $write; COMMIT; BEGIN; COMMIT", 'completed 2' ],
+		[ "$write; COMMIT; $write; SELECT 1 / 0", 'dead 1' ],
+		[ "BEGIN; $write; ROLLBACK; $write", 'completed 1' ],
+		[ "BEGIN; $write; ROLLBACK; COMMIT", 'completed 0' ],
+		[ "LOCK t; SET work_mem = '8MB'; $write; SELECT 1 / 0", 'dead 0' ],
+		[ "COMMIT; CREATE TEMP TABLE w (); COMMIT; COMMIT; TABLE w; $write", 'completed 1' ],
+		[ 'COMMIT', 'completed 0' ],
+		[ "$write; COMMIT; $conflict", 'dead 1' ],
+		[ "SELECT; COMMIT; $conflict", 'dead 0' ],
+		[ "SET work_mem = '8MB'; VACUUM parent; $write; $conflict", 'completed 1' ],
+		[ "$write; $conflict; COMMIT", 'completed 1' ])
+	{
+		my ($script, $expected) = @$_;
+		sql(q{DELETE FROM t WHERE tag = 'script'; ALTER SEQUENCE s RESTART});
+		my $state = $me->state('SELECT jobq.enqueue_sql(' . quoted($script) . ')');
+		if ($state eq '00000')
+		{
+			my $id = sql('SELECT max(job_id) FROM jobq.commands');
+			poll_until('the job finishes', sub { hurry($id) });
+			$state =
+			  sql("SELECT state || coalesce(warning, '') FROM jobq.commands WHERE job_id = $id");
+		}
+		is("$state " . count('script'), $expected, $script);
+	}
+	like(
+		outcome_of(
+			$me,
+			'CREATE TEMP TABLE w AS SELECT now() AS at, 1 FROM pg_sleep(0.01); COMMIT; SELECT FROM w WHERE at < now()'
+		),
+		qr/SELECT 1/,
+		'each part has its own time');
+};
+
 subtest attempts => sub {
 	for (
 		[ 'deadlock_detected', '', undef, 4 ],
@@ -98,7 +150,7 @@ subtest evidence => sub {
 		finished($id),
 		qr/^dead\|SQL command failed \(SQLSTATE P0001\).*boom/s,
 		'the error is kept');
-	like(sql('SELECT message FROM jobq.problems()'), qr/last_error/, 'problems() points to it');
+	like(sql('SELECT message FROM jobq.problems()'), qr/Last error: boom/, 'problems() shows it');
 	like(job_log($id), qr/before/, 'and so are the notices');
 	like(slurp_file($node->logfile), qr/ERROR:  boom.*?jobq job $id\b/s, 'the server logs it');
 
@@ -107,7 +159,17 @@ subtest evidence => sub {
 	like(slurp_file($node->logfile), qr/duration: .* SELECT 4711/, 'and durations');
 	sql('ALTER ROLE me RESET log_min_duration_statement');
 
+	sql('ALTER ROLE me SET log_statement = ddl');
+	finished($id = start_command($me, 'SELECT'));
+	like(slurp_file($node->logfile), qr/job=$id user=me database=postgres/, 'and who runs it');
+	sql('ALTER ROLE me RESET log_statement; ALTER ROLE me SET log_lock_waits = on');
+
 	$gate->query('SELECT pg_advisory_lock(1)');
+	$id = start_command($me, $wait, q{timeout => '1 s'});
+	finished($id);
+	my $nlogged = () =
+	  slurp_file($node->logfile) =~ /still waiting[^\n]*\n(?:[^\n]*\n){1,2}[^\n]*job $id\b/g;
+	ok($nlogged <= 2, "a lock wait is logged $nlogged times, rather than at each tick");
 	$id = start_command($me, "DO \$\$BEGIN RAISE NOTICE 'half way'; END\$\$; $wait");
 	await_gate();
 	like(sql("SELECT progress FROM jobq.job($id)"), qr/half way/, 'a notice is live progress');
@@ -126,11 +188,16 @@ subtest evidence => sub {
 		't', "the role's client settings don't affect a warning");
 	$me->query("SELECT jobq.delete_jobs('{$id}')");
 
-	is(sql("SELECT jobq._error_kind('SQL command failed (SQLSTATE 42P01)')") =~ /42P01/,
-		1, 'kinds differ by SQLSTATE');
+	my @kinds = map {
+		sql('SELECT jobq._error_kind('
+			  . quoted(outcome_of($me, "DO \$\$BEGIN RAISE '$_'; END\$\$") =~ s/^dead.//r) . ')')
+	} 'source 17 is late', 'source 18 is late', 'no balance';
+	is($kinds[0], $kinds[1], 'kinds ignore numbers');
+	isnt($kinds[0], $kinds[2], 'but differ by message');
+	like($kinds[2], qr/^SQL command failed \(SQLSTATE P0001\) #\w{8}$/, 'without showing it');
 	like(
 		outcome_of($me, 'SELECT; DO $$BEGIN COMMIT; END$$'),
-		qr/HINT: To commit/,
+		qr/HINT: .*put COMMIT/,
 		'a misplaced COMMIT has a hint');
 	$id = start_command($me, 'ANALYZE pg_database');
 	finished($id);
@@ -155,6 +222,14 @@ subtest evidence => sub {
 	unlike(problem_kinds('sql@me'), qr/command_warning/, 'until its job is deleted');
 };
 
+subtest transaction_timeout => sub {
+	plan skip_all => 'needs PostgreSQL 17' if sql('SHOW server_version_num') < 170000;
+	like(
+		outcome_of(
+			$me, q{SET transaction_timeout = '100 ms'; DO $$BEGIN PERFORM pg_sleep(600); END$$}),
+		qr/^dead.*25P04.*transaction_timeout/s);
+};
+
 subtest 'a long run' => sub {
 	$gate->query('SELECT pg_advisory_lock(1)');
 	schedule('slow', "$wait; INSERT INTO t VALUES ('slow')", '1 second');
@@ -164,16 +239,13 @@ subtest 'a long run' => sub {
 	$me->query(q{SELECT jobq.unschedule('slow')});
 	like(finished($waiting), qr/^cancelled/, 'unschedule cancels that one');
 	$gate->query('SELECT pg_advisory_unlock(1)');
-	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE queue = 'sql.slow'},
-		'the queue goes away');
-	is(count('slow'), 1, 'after the running command has finished');
+	becomes(sub { count('slow') == 1 }, 'and lets the running command finish');
 };
 
 subtest lifetime => sub {
 	schedule('self', q{SELECT jobq.unschedule('self'); INSERT INTO t VALUES ('self')}, '1 second');
-	becomes(q{SELECT count(*) = 0 FROM jobq.queues WHERE queue = 'sql.self'},
-		'a command can unschedule itself');
-	is(count('self'), 1, 'and runs once');
+	becomes(sub { count('self') == 1 }, 'a command can unschedule itself');
+	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'sql.self'}), 1, 'and runs once');
 
 	schedule('bad', 'SELECT 1 / 0');
 	my @runs = map { my $id = run_schedule('bad'); finished($id); $id } 1 .. 3;
@@ -181,7 +253,7 @@ subtest lifetime => sub {
 	schedule('bad', 'SELECT 2 / 0');
 	is(sql(q{SELECT keep_completed FROM jobq.queues WHERE queue = 'sql.bad'}),
 		'5 days', "redeclaring keeps the queue's settings");
-	advance_clock('31 days');
+	advance_clock('91 days');
 	becomes(
 		"SELECT array_agg(job_id) = '{$runs[2]}' FROM jobq.dead_letters WHERE queue = 'sql.bad'",
 		'dead runs expire, except the latest');

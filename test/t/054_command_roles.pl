@@ -93,14 +93,47 @@ subtest "others can't supply its text or payload" => sub {
 	finished($waiting);
 	is(sql('SELECT * FROM ran'),
 		"alice|1\nalice|1", 'a manager can only start what the role defined');
-	$mallory->query(q{SELECT jobq.pause_schedule('mine'), jobq.resume_schedule('mine')});
+	$mallory->query(
+		q{SELECT jobq.pause_schedule('mine'), jobq.alter_schedule('mine', '0 0 29 2 *'),
+			jobq.resume_schedule('mine')});
+	is( sql(q{SELECT cron, owner, payload FROM jobq.schedules WHERE name = 'mine'}),
+		'0 0 29 2 *|alice|1',
+		'or move it');
 };
 
 subtest 'search_path is stored resolved' => sub {
-	$alice->query(
+	$alice->state(
 		q{CREATE TEMP TABLE scratch (); SET search_path = pg_temp, "$user", later, public;
 		SELECT jobq.schedule_sql('path', '@yearly', 'SELECT'); RESET search_path; DISCARD TEMP});
 	is(sql(q{SELECT search_path FROM jobq.schedules WHERE name = 'path'}), 'public');
+};
+
+subtest "a SECURITY DEFINER function's caller can't choose search_path" => sub {
+	$alice->query(
+		q{CREATE FUNCTION nop() RETURNS int RETURN 1; SELECT jobq.create_queue('handled')});
+	sql('CREATE SCHEMA evil AUTHORIZATION mallory');
+	for my $call (
+		q{jobq.enqueue_sql('SELECT')},
+		q{jobq.schedule_sql('wrapped', '@yearly', 'SELECT')},
+		q{jobq.set_handler('handled', 'public.nop')})
+	{
+		$alice->query(
+			"CREATE OR REPLACE FUNCTION bare() RETURNS text SECURITY DEFINER RETURN ${call}::text;
+			CREATE OR REPLACE FUNCTION pinned() RETURNS text SECURITY DEFINER SET search_path = public
+				RETURN ${call}::text");
+		$mallory->query(
+			'CREATE OR REPLACE FUNCTION evil.around() RETURNS text SET search_path = evil RETURN public.bare()'
+		);
+		is($mallory->state('SELECT bare()'), '00000', "$call: the default is fine");
+		is( $mallory->state(q{DO 'BEGIN SET LOCAL search_path = evil; PERFORM public.bare(); END'}),
+			'42501', "the caller's SET is refused");
+		is($mallory->state('SELECT evil.around()'), '42501', "as is the caller's SET clause");
+		sql('ALTER ROLE mallory SET search_path = evil');
+		my $login = JobqSession->new($node, user => 'mallory');
+		is($login->state('SELECT public.bare()'), '42501', "and the caller's default");
+		is($login->state('SELECT public.pinned()'), '00000', "the function's own is used");
+		sql('ALTER ROLE mallory RESET search_path');
+	}
 };
 
 subtest 'text, notices and errors are job contents' => sub {

@@ -15,7 +15,7 @@ $node = jobq_node(
 	init => [ allows_streaming => 1 ],
 	conf => "jobq.stop_timeout = 100ms\nrestart_after_crash = on\n");
 need_debug_points();
-configure("jobq.debug_point = '@points'\n");
+configure("jobq.debug_point = '@points command-part'\n");
 command_user('me')->query('CREATE TABLE t (tag text)');
 
 sub fail_over
@@ -100,6 +100,18 @@ for (
 	my ($fault, $options, $first, $expected) = @$_;
 	my $tag = join ', ', $fault, $options // 'by default', $first ? 'after a commit' : ();
 	is(interrupt($fault, 'statement', $tag, $options, $first =~ s/TAG/$tag/r), $expected, $tag);
+}
+
+# Between two parts, a run is repeated for free only if the first part has written nothing.
+for my $fault (qw(crash restart cancel))
+{
+	my $state = $fault eq 'cancel' ? 'cancelled' : 'dead';
+	my $tag = "$fault after a write";
+	is(interrupt($fault, 'command-part', $tag, undef, ($commit =~ s/TAG/$tag/r) . 'VACUUM t;'),
+		"$state|1", $tag);
+	$tag = "$fault after VACUUM";
+	is(interrupt($fault, 'command-part', $tag, undef, 'VACUUM (TRUNCATE off) t;'),
+		$fault eq 'restart' ? 'completed|1' : "$state|0", $tag);
 }
 
 subtest "a schedule's runs never overlap" => sub {

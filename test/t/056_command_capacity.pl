@@ -25,7 +25,7 @@ subtest limits => sub {
 	becomes(
 		"SELECT ($running AND wait_event = 'advisory') = 2",
 		'one-off commands take half of the limit');
-	like(explanation($jobs[2]), qr/half.*jobq\.max_commands/, 'the next says why it waits');
+	like(explanation($jobs[2]), qr/half.*max_worker_processes/, 'the next says why it waits');
 	for my $n (1 .. 3)
 	{
 		push @jobs,
@@ -33,7 +33,7 @@ subtest limits => sub {
 			"SELECT jobq.run_schedule('s$n') FROM jobq.schedule_sql('s$n', '\@yearly', '$wait')");
 		poll_until('it starts', "SELECT state = 'active' FROM jobq.job($jobs[-1])") if $n < 3;
 	}
-	like(explanation($jobs[-1]), qr/limit of 4.*jobq\.max_commands/, 'schedules take the rest');
+	like(explanation($jobs[-1]), qr/limit of 4.*max_worker_processes/, 'schedules take the rest');
 	is(problem_kinds('sql.s3'), 'max_commands', 'and problems() names the setting');
 
 	configure("jobq.max_commands = 100\n");
@@ -50,7 +50,7 @@ subtest limits => sub {
 		db => 'other');
 	$gate->close;
 	like(finished($_), qr/^completed/, 'every command runs in the end') for @jobs;
-	configure("jobq.max_commands = 4\n");
+	configure("jobq.max_commands = -1\n");
 };
 
 subtest 'a command starts while no scheduler is running' => sub {
@@ -90,6 +90,33 @@ subtest 'a copy runs no command until it is adopted' => sub {
 	becomes("SELECT ($ticks) > $copied", 'until adopt()', db => 'clone');
 	sql('DROP DATABASE clone');
 	sql('DROP DATABASE other');
+};
+
+subtest 'a running command is like a session' => sub {
+	sql('CREATE DATABASE busy');
+	sql(q{CREATE EXTENSION jobq; CREATE TABLE paid (); SELECT jobq.enqueue_sql(
+		'INSERT INTO paid DEFAULT VALUES; COMMIT; SELECT pg_sleep(600)')}, 'busy');
+	my $sleeping = "SELECT ($running AND wait_event = 'PgSleep')";
+	poll_until('it has committed', "$sleeping = 1");
+	like(
+		(sqlstate_of($node, 'CREATE DATABASE copy TEMPLATE busy'))[1],
+		qr/55006.*jobq command/s,
+		'it prevents a copy');
+
+	sql('CREATE DATABASE restored');
+	my $dump = $node->basedir . '/dump';
+	PostgreSQL::Test::Utils::system_or_bail('pg_dump', '-f', $dump, $node->connstr('busy'));
+	$node->safe_psql('restored', PostgreSQL::Test::Utils::slurp_file($dump));
+	sql('SELECT jobq.adopt()', 'restored');
+	like(sql('SELECT state, last_error FROM jobq.jobs', 'restored'),
+		qr/^dead.*copied/, 'and uses its attempt in a dump');
+	is(sql('SELECT count(*) FROM jobq.verify()', 'restored'), 0, 'which is consistent');
+
+	sql('BEGIN; SAVEPOINT s; DROP EXTENSION jobq; ROLLBACK TO s; COMMIT', 'busy');
+	is(sql('SELECT state FROM jobq.jobs, pg_sleep(0.1)', 'busy'), 'active', 'it is still running');
+	sql('DROP EXTENSION jobq', 'busy');
+	becomes("$sleeping = 0", 'until the extension is dropped');
+	sql("DROP DATABASE $_") for qw(busy restored);
 };
 
 subtest 'many schedules' => sub {

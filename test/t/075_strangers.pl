@@ -136,6 +136,7 @@ my %arguments = (
 	_wait => [q{'{q}', '0', NULL, 1, NULL}],
 	wait_job => [ map { "$_, '0'" } @jobs ],
 	wait_idle => [ q{'{q}', '0'}, q{'{}', '0', stop_at => '2000-01-01'} ],
+	alter_schedule => [q{'MARK-schedule', '@yearly'}],
 	map { $_ => [q{'MARK-schedule'}] } qw(unschedule run_schedule pause_schedule resume_schedule));
 
 sub statements_of

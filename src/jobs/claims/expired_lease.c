@@ -27,6 +27,7 @@
 #include "base/debug.h"
 #include "base/minmax.h"
 #include "base/subtransaction.h"
+#include "cache/installation.h"
 #include "jobs/claims/crash.h"
 #include "jobs/claims/expired_lease.h"
 #include "jobs/claims/session_liveness.h"
@@ -229,6 +230,9 @@ counts_as_crash(const Lease *row, bool had_full_timeout)
 static text *
 build_expiry_error(const Lease *row, TupleTableSlot *job)
 {
+	if (row->session < 0 && !installation_is_adopted())
+		return cstring_to_text("the command was running when this database was copied, and may "
+							   "have done part of its work");
 	if (row->session < 0)
 		return cstring_to_text(
 			"the process running the handler exited unexpectedly; see the server log for details");

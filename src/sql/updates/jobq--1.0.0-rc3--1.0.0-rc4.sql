@@ -52,6 +52,9 @@ BEGIN
 		FROM generate_series(0, 32) n);
 END
 $do$;
+ALTER TABLE jobq_internal.schedule_run DROP CONSTRAINT well_formed,
+	ADD CONSTRAINT well_formed CHECK (
+		outcome IN ('enqueued', 'skipped', 'missed', 'failed', 'paused', 'resumed', 'unscheduled'));
 
 CALL jobq_internal.extend_signature('jobq._dequeue_any', $$(queues text[], max_jobs int, lease interval, worker text,
 	wait interval, group_batch int, groups text, max_each int[], max_bytes int,
@@ -123,8 +126,144 @@ $$;
 CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq._without_tags');
 
 COMMENT ON FUNCTION jobq._without_tags IS
-'Internal: returns a step''s or child job''s result as plain JSON, for display. A value that a library
-has tagged, such as a Date or a Buffer, becomes its text form.';
+'Internal: returns a step''s or child job''s result as plain JSON, for display. A value that a
+library has tagged, such as a Date or a Buffer, becomes its text form.';
+
+CREATE OR REPLACE FUNCTION jobq.schedule_sql(name text, cron text, command text, payload jsonb DEFAULT NULL,
+	timezone text DEFAULT NULL, missed text DEFAULT NULL, jitter interval DEFAULT NULL,
+	enabled boolean DEFAULT NULL, on_conflict text DEFAULT 'replace', priority int DEFAULT NULL,
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	cost int DEFAULT NULL, headers jsonb DEFAULT NULL)
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule_sql';
+
+COMMENT ON FUNCTION jobq.schedule_sql IS
+'Creates or updates a schedule that runs any SQL as your current role, with the schemas in your
+current search_path. Returns the next run time, as schedule() does. You need permission to call
+create_queue().
+
+Arguments:
+- name: Schedule name, 1 to 124 bytes. Its runs are jobs in the queue `sql.NAME`.
+- cron: A cron expression, as for schedule().
+- command: One or more statements, up to 1 MB. They share a transaction until a `COMMIT`. A `SET`,
+  or a statement such as `VACUUM`, runs by itself if it is first in its transaction.
+- payload: The value of `$1` in the command, by default `{}`.
+- max_attempts: Default: one, except that a run that has committed nothing is repeated after a
+  shutdown, and up to three times after a deadlock or serialization failure. With an explicit 1, a
+  run never starts twice.
+- timeout: Time limit for a run. Default: 29 days.
+- timezone, missed, enabled: As for schedule(), except that `missed` cannot be `all`. If you omit
+  one, an existing schedule keeps its value.
+- jitter, on_conflict, priority, expires_in, cost, headers: As for schedule().
+
+Runs never overlap: one that is due while the last is unfinished is skipped. Each attempt uses the
+current command and payload. A run''s result is its last statement''s kind and row count, such as
+`DELETE 12`, and its notices go to its log. A new queue keeps runs for 90 days, and always the
+latest dead one. If it runs more than once a minute, it keeps completed runs for a day. Redeclaring
+the schedule keeps the queue''s settings.
+
+Errors:
+- 42601 for a syntax error.
+- 25001 if a statement such as `VACUUM` would share a transaction.
+- 42P02 if the command uses `$1`, and omitting `payload` would discard the schedule''s.
+- 22023 if the command has `current_date` and no `SET TimeZone`, and `timezone` differs from your
+  role''s.
+- 0A000 for `COPY` from `STDIN` or to `STDOUT`.
+- 42501 if the schedule belongs to another role, even for a superuser. Before PostgreSQL 17, also if
+  your role lacks `LOGIN`. In a `SECURITY DEFINER` function, also if its caller has set search_path.
+- 42710 if schedule() has used the name, or `sql.NAME` is an ordinary queue.
+- 53400 if commands would use three quarters of jobq.max_queues.
+- Any error from schedule().';
+
+CALL jobq_internal.extend_signature('jobq.enqueue_sql', $$(command text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
+	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	cost int DEFAULT NULL, headers jsonb DEFAULT NULL, after bigint[] DEFAULT NULL,
+	after_dead text DEFAULT 'cancel', batch bigint DEFAULT NULL, unique_key text DEFAULT NULL)
+	RETURNS bigint$$);
+
+CREATE OR REPLACE FUNCTION jobq.enqueue_sql(command text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
+	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	cost int DEFAULT NULL, headers jsonb DEFAULT NULL, after bigint[] DEFAULT NULL,
+	after_dead text DEFAULT 'cancel', batch bigint DEFAULT NULL, unique_key text DEFAULT NULL)
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_sql';
+
+COMMENT ON FUNCTION jobq.enqueue_sql IS
+'Runs any SQL once in the background, after you commit, and returns the job ID. It runs as your
+current role, with the schemas in your current search_path. You need permission to call
+create_queue().
+
+Arguments:
+- command, payload, max_attempts, timeout: As for schedule_sql().
+- after_dead: As for enqueue(), but by default the job is cancelled if a dependency doesn''t
+  complete.
+- unique_key: If an unfinished command of your role has this key, returns its job ID instead.
+- name, priority, delay, run_at, expires_in, cost, headers, after, batch: As for enqueue().
+
+The job goes into your role''s own queue, normally `sql@ROLE`, which the first call creates. It
+keeps completed jobs for 90 days.
+
+Errors: those of enqueue(), and those of schedule_sql() that concern the command or your role.';
+
+CREATE OR REPLACE VIEW jobq_internal.command_warning AS
+SELECT q.id AS queue_id, q.name AS queue, s.name AS schedule, w.job_id, w.jobs
+FROM jobq_internal.queue q
+	LEFT JOIN jobq_internal.schedule s ON s.queue_id = q.id
+	CROSS JOIN LATERAL (
+		(SELECT c.job_id, count(*) OVER () AS jobs
+		FROM (
+				SELECT job_id, check_at FROM jobq_internal.job_command
+				WHERE q.commands = 'o' AND queue_id = q.id AND warnings > 0
+				ORDER BY check_at DESC LIMIT 1000) c
+		WHERE (SELECT finished_at FROM jobq.job(c.job_id)) > jobq.clock() - interval '1 day'
+			AND NOT EXISTS (SELECT FROM jobq_internal.dead_letter d WHERE d.id = c.job_id)
+		ORDER BY c.check_at DESC LIMIT 1)
+		UNION ALL
+		SELECT c.job_id, 1
+		FROM (
+				SELECT o.job_id, o.state FROM (
+						SELECT job_id, instant FROM jobq_internal.schedule_run
+						WHERE schedule = s.name ORDER BY instant DESC OFFSET 0) r
+					JOIN jobq_internal.outcome o ON o.job_id = -r.job_id
+				ORDER BY r.instant DESC, o.ended DESC LIMIT 1) o
+			JOIN jobq_internal.job_command c ON c.job_id = -o.job_id
+		WHERE s.enabled AND o.state = 'c' AND c.warnings > 0) w
+WHERE q.commands IS NOT NULL AND EXISTS (
+	SELECT FROM jobq_internal.job_command c WHERE c.queue_id = q.id AND c.warnings > 0);
+
+COMMENT ON FUNCTION jobq.unschedule IS
+'Deletes a schedule and its run history, but not the jobs it already enqueued. Returns false if the
+schedule does not exist, or you have no privilege on its queue.
+
+For a schedule from schedule_sql(), it cancels the runs that haven''t started, and lets one that has
+finish. The command''s queue is dropped an hour later. If its role declares the command again before
+then, it gets back the queue''s settings, grants and history, but cannot retry the earlier runs.
+
+Errors: 42501 if you have a privilege on its queue, but not `manage`.';
+
+CREATE FUNCTION jobq.alter_schedule(name text, cron text DEFAULT NULL, timezone text DEFAULT NULL)
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_schedule';
+CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq.alter_schedule');
+
+COMMENT ON FUNCTION jobq.alter_schedule IS
+'Changes when a schedule runs, and keeps its owner and all else. A NULL argument keeps its value.
+Returns the next run time, as schedule() does. Declaring the schedule again overrides the change,
+except that schedule_sql() keeps a `timezone` that you omit.
+
+Errors: 22023 as for schedule() and schedule_sql(); 42704 and 42501 as for run_schedule().';
+
+COMMENT ON COLUMN jobq.schedule_runs.outcome IS
+'- enqueued: A job was enqueued as job_id.
+- skipped: An earlier job was still unfinished.
+- missed: jobq was not running or the schedule was more than three hours overdue, and the `missed`
+  policy or expires_in dropped this run.
+- failed: Enqueueing the job failed.
+- paused, resumed: Someone called pause_schedule() or resume_schedule().
+- unscheduled: Someone removed the command, before it was declared again.';
+
+COMMENT ON COLUMN jobq.schedule_runs.detail IS
+'The error for a failed run, the unfinished job for a skipped run, or the start of the gap for
+missed runs. For a manual pause, resume, run or removal, the role that made the call.';
 
 COMMENT ON FUNCTION jobq.explain_job IS
 'Explains why a job is not running, or tells you which worker is running it. Each row has a
@@ -145,7 +284,35 @@ It detects:
 - Dequeue transactions that rolled back, or the session or prepared transaction locking the job.
 - A database copy that has not been adopted, or jobq.enabled being off.';
 
-GRANT EXECUTE ON ROUTINE jobq._without_tags TO PUBLIC;
+CREATE OR REPLACE FUNCTION jobq._error_summary(error text)
+	RETURNS text LANGUAGE sql IMMUTABLE
+RETURN split_part(regexp_replace(ltrim(error, E' \r\n'),
+	E'^SQL command failed( [(]SQLSTATE .{5}[)])[^\n]*\nERROR: ([^\n]*)', E'\\2\\1'), E'\n', 1);
+
+CREATE VIEW jobq.schedule_status AS
+SELECT s.name, s.cron, date_trunc('second', s.next_run_at) AS next_run_at,
+	s.last_job_state AS last_run,
+	(SELECT date_trunc('milliseconds', o.duration) FROM jobq_internal.last_outcome o
+		WHERE o.negated_id = -s.last_job_id) AS duration,
+	left(jobq._error_summary(coalesce(s.last_error, s.last_job_error)), 40) AS error
+FROM jobq.schedules s;
+CALL jobq_internal.restrict_to_owner('TABLE', 'jobq.schedule_status');
+
+COMMENT ON VIEW jobq.schedule_status IS
+'Summarizes each schedule in a row that fits a terminal. See the `schedules` view for the rest.';
+
+COMMENT ON COLUMN jobq.schedule_status.next_run_at IS 'NULL if the schedule is not active.';
+
+COMMENT ON COLUMN jobq.schedule_status.last_run IS
+'State of the most recent job. Skipped runs don''t count.';
+
+COMMENT ON COLUMN jobq.schedule_status.duration IS 'How long that job''s last attempt took.';
+
+COMMENT ON COLUMN jobq.schedule_status.error IS
+'The start of that job''s error, or of the reason why the schedule could not enqueue one.';
+
+GRANT EXECUTE ON ROUTINE jobq._without_tags, jobq.alter_schedule TO PUBLIC;
+GRANT SELECT ON jobq.schedule_status TO PUBLIC;
 
 DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;
 SELECT jobq_internal.compact_pg_depend();

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * role_commands.c
+ * role_ddl.c
  *		Extends REASSIGN OWNED and DROP OWNED to a role's jobq objects and privileges.
  *
  * Only set_handler() decides which role a handler runs as. If another statement would change that
@@ -19,7 +19,7 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
-#include "admin/role_commands.h"
+#include "admin/role_ddl.h"
 #include "admin/role_dependencies.h"
 #include "admin/schema_usage.h"
 #include "base/guc.h"
@@ -35,7 +35,7 @@ typedef struct FunctionOwnerChange
 	Oid old_owner; /* InvalidOid for a new function */
 } FunctionOwnerChange;
 
-/* Changes not yet processed by role_commands_post_utility(), allocated in TopMemoryContext. */
+/* Changes not yet processed by role_ddl_post_utility(), allocated in TopMemoryContext. */
 static List *owner_changes = NIL;
 
 static void
@@ -51,12 +51,17 @@ role_name_datum(const RoleSpec *role)
 	return CStringGetTextDatum(GetUserNameFromId(get_rolespec_oid(role, false), false));
 }
 
-/* Apply REASSIGN OWNED to queues, handlers and schedules. */
+/*
+ * Apply REASSIGN OWNED to queues, handlers and schedules. We leave an unscheduled command's queue,
+ * or the new owner could revive it by chance, along with the old owner's grants.
+ */
 static void
 reassign_owned_objects(const ReassignOwnedStmt *statement)
 {
 	static SpiStatement update = {
-		.sql = "WITH q AS (UPDATE jobq_internal.queue SET owner = $2 WHERE owner = $1),"
+		.sql = "WITH q AS (UPDATE jobq_internal.queue q SET owner = $2 WHERE owner = $1"
+			   " AND (commands IS DISTINCT FROM 's'"
+			   " OR EXISTS (SELECT FROM jobq_internal.handler WHERE queue_id = q.id))),"
 			   " s AS (UPDATE jobq_internal.schedule SET owner = $2, version = version + 1"
 			   " WHERE owner = $1)"
 			   " UPDATE jobq_internal.handler SET role = $2, confirmed = false WHERE role = $1",
@@ -83,12 +88,12 @@ reassign_owned_objects(const ReassignOwnedStmt *statement)
 }
 
 /*
- * If a function has a new owner, remember it for role_commands_post_utility(). This is called after
+ * If a function has a new owner, remember it for role_ddl_post_utility(). This is called after
  * a function is created or altered, while the syscache still shows the old state. New functions
  * created by a superuser are ignored, since they are safe for any role to run.
  */
 void
-role_commands_record_owner_change(Oid function)
+role_ddl_record_owner_change(Oid function)
 {
 	Oid old_owner = GetSysCacheOid1(PROCOID, Anum_pg_proc_proowner, ObjectIdGetDatum(function));
 	MemoryContext oldcontext;
@@ -174,7 +179,7 @@ process_owner_change(const FunctionOwnerChange *change)
  * exist, since the statement would destroy all queues and jobs.
  */
 void
-role_commands_pre_drop_owned(const DropOwnedStmt *statement)
+role_ddl_pre_drop_owned(const DropOwnedStmt *statement)
 {
 	Oid schema;
 	Oid owner = get_object_owner(ExtensionRelationId, extension_oid_if_installed(), &schema);
@@ -202,7 +207,7 @@ role_commands_pre_drop_owned(const DropOwnedStmt *statement)
  * job.
  */
 void
-role_commands_check_drop(Oid role)
+role_ddl_check_drop(Oid role)
 {
 	for (int i = 0; jobq_shared && i < jobq_max_queues; i++)
 	{
@@ -267,7 +272,7 @@ revoke_all_queue_privileges(const DropOwnedStmt *statement)
  * PostgreSQL has already done the permission checks.
  */
 void
-role_commands_post_utility(Node *statement)
+role_ddl_post_utility(Node *statement)
 {
 	ListCell *lc;
 

@@ -1,14 +1,14 @@
 /*-------------------------------------------------------------------------
  *
- * database_commands.c
+ * database_ddl.c
  *		Stops jobq's processes in a database that is being dropped, copied, renamed or moved.
  *
- * PostgreSQL rejects these commands while another process is connected to the database, so we
+ * PostgreSQL rejects these statements while another process is connected to the database, so we
  * terminate our background workers first. Before that, we acquire the database lock that the
- * command itself is about to acquire. This keeps new processes from connecting until the
+ * statement itself is about to acquire. This keeps new processes from connecting until the
  * transaction ends, at which point the launcher restarts them.
  *
- * We do this only if the user is allowed to run the command. Otherwise any role could lock any
+ * We do this only if the user is allowed to run the statement. Otherwise any role could lock any
  * database and interrupt its handlers.
  *
  *-------------------------------------------------------------------------
@@ -28,7 +28,7 @@
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 
-#include "background/database_commands.h"
+#include "background/database_ddl.h"
 #include "base/compat.h"
 #include "base/guc.h"
 #include "shmem/executor_slots.h"
@@ -37,21 +37,21 @@
 #define SESSION_EXIT_TIMEOUT_USECS (5 * USECS_PER_SEC)
 #define POLL_MS 10
 
-typedef enum DatabaseCommandKind
+typedef enum DatabaseDdlKind
 {
-	COMMAND_DROP,
-	COMMAND_COPY,
-	COMMAND_RENAME,
-	COMMAND_MOVE
-} DatabaseCommandKind;
+	DDL_DROP,
+	DDL_COPY,
+	DDL_RENAME,
+	DDL_MOVE
+} DatabaseDdlKind;
 
 /* A statement that fails if other processes are connected to its target database. */
-typedef struct DatabaseCommand
+typedef struct DatabaseDdl
 {
-	DatabaseCommandKind kind;
+	DatabaseDdlKind kind;
 	const char *dbname;
 	bool force; /* DROP DATABASE ... WITH (FORCE) */
-} DatabaseCommand;
+} DatabaseDdl;
 
 static DefElem *
 find_statement_option(List *options, const char *name)
@@ -65,41 +65,41 @@ find_statement_option(List *options, const char *name)
 }
 
 /* Classify a utility statement. dbname is NULL in the result if the statement is of no interest. */
-static DatabaseCommand
+static DatabaseDdl
 classify_statement(Node *statement)
 {
 	if (IsA(statement, DropdbStmt))
 	{
 		DropdbStmt *drop = (DropdbStmt *) statement;
 
-		return (DatabaseCommand) {COMMAND_DROP, drop->dbname,
-								  find_statement_option(drop->options, "force") != NULL};
+		return (DatabaseDdl) {DDL_DROP, drop->dbname,
+							  find_statement_option(drop->options, "force") != NULL};
 	}
 	if (IsA(statement, CreatedbStmt))
 	{
 		DefElem *option = find_statement_option(((CreatedbStmt *) statement)->options, "template");
 
-		return (DatabaseCommand) {
-			COMMAND_COPY, option && option->arg ? defGetString(option) : "template1", false};
+		return (DatabaseDdl) {DDL_COPY, option && option->arg ? defGetString(option) : "template1",
+							  false};
 	}
 	if (IsA(statement, RenameStmt) && ((RenameStmt *) statement)->renameType == OBJECT_DATABASE)
-		return (DatabaseCommand) {COMMAND_RENAME, ((RenameStmt *) statement)->subname, false};
+		return (DatabaseDdl) {DDL_RENAME, ((RenameStmt *) statement)->subname, false};
 	if (IsA(statement, AlterDatabaseStmt) &&
 		find_statement_option(((AlterDatabaseStmt *) statement)->options, "tablespace"))
-		return (DatabaseCommand) {COMMAND_MOVE, ((AlterDatabaseStmt *) statement)->dbname, false};
-	return (DatabaseCommand) {.dbname = NULL};
+		return (DatabaseDdl) {DDL_MOVE, ((AlterDatabaseStmt *) statement)->dbname, false};
+	return (DatabaseDdl) {.dbname = NULL};
 }
 
-/* Check whether PostgreSQL will allow the current user to run the command on the database. */
+/* Check whether PostgreSQL will allow the current user to run the statement on the database. */
 static bool
-command_is_allowed(DatabaseCommandKind command, Oid db_oid, bool top_level)
+ddl_is_allowed(DatabaseDdlKind kind, Oid db_oid, bool top_level)
 {
 	HeapTuple tuple;
 	bool is_owner;
 	bool template;
 
-	if (XactReadOnly || (command != COMMAND_RENAME && IsInTransactionBlock(top_level)) ||
-		(command != COMMAND_COPY && db_oid == MyDatabaseId))
+	if (XactReadOnly || (kind != DDL_RENAME && IsInTransactionBlock(top_level)) ||
+		(kind != DDL_COPY && db_oid == MyDatabaseId))
 		return false;
 	tuple = SearchSysCache1(DATABASEOID, ObjectIdGetDatum(db_oid));
 	if (!HeapTupleIsValid(tuple))
@@ -107,23 +107,24 @@ command_is_allowed(DatabaseCommandKind command, Oid db_oid, bool top_level)
 	is_owner = has_privs_of_role(GetUserId(), ((Form_pg_database) GETSTRUCT(tuple))->datdba);
 	template = ((Form_pg_database) GETSTRUCT(tuple))->datistemplate;
 	ReleaseSysCache(tuple);
-	if (command == COMMAND_COPY)
+	if (kind == DDL_COPY)
 		return (is_owner || template) && have_createdb_privilege_compat();
-	if (command == COMMAND_RENAME)
+	if (kind == DDL_RENAME)
 		return is_owner && have_createdb_privilege_compat();
-	return is_owner && !(command == COMMAND_DROP && template);
+	return is_owner && !(kind == DDL_DROP && template);
 }
 
 /*
  * Return the PIDs of jobq's background workers in a database, and set *nsessions to the number of
- * client sessions connected to it. Both exclude the current process.
+ * client sessions connected to it, and *ncommands to the number of SQL commands. All exclude the
+ * current process.
  */
 static List *
-find_jobq_processes(Oid db_oid, int *nsessions)
+find_jobq_processes(Oid db_oid, int *nsessions, int *ncommands)
 {
 	List *pids = NIL;
 
-	*nsessions = 0;
+	*nsessions = *ncommands = 0;
 	pgstat_clear_backend_activity_snapshot();
 	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
 	{
@@ -135,7 +136,7 @@ find_jobq_processes(Oid db_oid, int *nsessions)
 	pgstat_clear_backend_activity_snapshot();
 	/*
 	 * Scan the PGPROCs, because an exiting process disappears from pg_stat_activity while it can
-	 * still block the command.
+	 * still block the statement.
 	 */
 	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
 	{
@@ -148,6 +149,7 @@ find_jobq_processes(Oid db_oid, int *nsessions)
 		type = GetBackgroundWorkerTypeByPid(pid);
 		if (type && strncmp(type, "jobq ", strlen("jobq ")) == 0)
 			pids = lappend_int(pids, pid);
+		*ncommands += type && strcmp(type, "jobq command") == 0;
 	}
 	return pids;
 }
@@ -156,12 +158,13 @@ find_jobq_processes(Oid db_oid, int *nsessions)
  * Terminate jobq's processes in a database and wait for them to exit. A running handler gets
  * jobq.stop_timeout to finish.
  *
- * If client sessions are connected, the command is going to fail anyway (unless it uses FORCE), and
+ * If client sessions are connected, the statement will fail anyway (unless it uses FORCE), and
  * we don't want to interrupt handlers for nothing. In that case, wait for the sessions as
- * PostgreSQL would, and raise the same error (55006) if they don't disconnect.
+ * PostgreSQL would, and raise the same error (55006) if they don't disconnect. A SQL command
+ * counts as a session, since it may not be able to start again, unless its database is going away.
  */
 static void
-terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
+terminate_jobq_processes(const DatabaseDdl *ddl, Oid db_oid)
 {
 	TimestampTz start_time = GetCurrentTimestamp();
 	int64 timeout_usecs = SESSION_EXIT_TIMEOUT_USECS + jobq_stop_timeout * INT64CONST(1000) +
@@ -169,13 +172,16 @@ terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
 	List *signaled = NIL;
 	List *pids;
 	int nsessions;
+	int ncommands;
 
-	while ((pids = find_jobq_processes(db_oid, &nsessions)) != NIL &&
+	while ((pids = find_jobq_processes(db_oid, &nsessions, &ncommands)) != NIL &&
 		   GetCurrentTimestamp() - start_time < timeout_usecs)
 	{
 		ListCell *lc;
 
-		if (nsessions == 0 || cmd->force)
+		if (ddl->kind != DDL_DROP)
+			nsessions += ncommands;
+		if (nsessions == 0 || ddl->force)
 		{
 			/* This tells a running command that the signal is not aimed at its job. */
 			(void) executor_slot_request_exit_all(db_oid, GetCurrentTimestamp() +
@@ -193,10 +199,14 @@ terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
 		else if (GetCurrentTimestamp() - start_time >= SESSION_EXIT_TIMEOUT_USECS)
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
 							errmsg("%sdatabase \"%s\" is being accessed by other users",
-								   cmd->kind == COMMAND_COPY ? "source " : "", cmd->dbname),
+								   ddl->kind == DDL_COPY ? "source " : "", ddl->dbname),
 							errdetail_plural("There is %d other session using the database.",
 											 "There are %d other sessions using the database.",
-											 nsessions, nsessions)));
+											 nsessions, nsessions),
+							ddl->kind != DDL_DROP && ncommands > 0
+								? errhint("That includes a running jobq command. Wait for it, or "
+										  "cancel its job.")
+								: 0));
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 						 wait_event_compat());
 		ResetLatch(MyLatch);
@@ -211,21 +221,21 @@ terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
  * Returns the database's OID if the statement is going to drop it, else InvalidOid.
  */
 Oid
-database_commands_prepare(Node *statement, bool top_level)
+database_ddl_prepare(Node *statement, bool top_level)
 {
-	DatabaseCommand cmd = classify_statement(statement);
-	Oid db_oid = cmd.dbname ? get_database_oid(cmd.dbname, true) : InvalidOid;
-	LOCKMODE mode = cmd.kind == COMMAND_COPY ? ShareLock : AccessExclusiveLock;
+	DatabaseDdl ddl = classify_statement(statement);
+	Oid db_oid = ddl.dbname ? get_database_oid(ddl.dbname, true) : InvalidOid;
+	LOCKMODE mode = ddl.kind == DDL_COPY ? ShareLock : AccessExclusiveLock;
 
-	if (!OidIsValid(db_oid) || !command_is_allowed(cmd.kind, db_oid, top_level))
+	if (!OidIsValid(db_oid) || !ddl_is_allowed(ddl.kind, db_oid, top_level))
 		return InvalidOid;
 	LockSharedObject(DatabaseRelationId, db_oid, 0, mode);
-	if (get_database_oid(cmd.dbname, true) != db_oid)
+	if (get_database_oid(ddl.dbname, true) != db_oid)
 	{
 		/* The database was dropped or renamed concurrently, so start over. */
 		UnlockSharedObject(DatabaseRelationId, db_oid, 0, mode);
-		return database_commands_prepare(statement, top_level);
+		return database_ddl_prepare(statement, top_level);
 	}
-	terminate_jobq_processes(&cmd, db_oid);
-	return cmd.kind == COMMAND_DROP ? db_oid : InvalidOid;
+	terminate_jobq_processes(&ddl, db_oid);
+	return ddl.kind == DDL_DROP ? db_oid : InvalidOid;
 }

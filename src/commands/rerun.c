@@ -15,12 +15,14 @@
 #include "utils/fmgrprotos.h"
 #include "utils/snapmgr.h"
 
+#include "admin/schedules.h"
 #include "api/enqueue.h"
 #include "api/enqueue_template.h"
 #include "base/args.h"
 #include "cache/handler_cache.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "jobs/job_command.h"
 #include "store/job_outcome.h"
 #include "store/store.h"
 #include "store/store_entry_scan.h"
@@ -140,8 +142,8 @@ rerun_command(QueueInfo *queue, int64 job_id, FunctionCallInfo call)
  * rerun(job_id, payload): enqueue a copy of a completed, cancelled or expired job, and return the
  * new ID. If payload is null, reuse the original payload.
  *
- * Errors: 55000 if the original payload is needed but was not retained. See also
- * find_finished_job(), check_no_dependencies() and enqueue().
+ * Errors: 55000 if the original payload is needed but was not retained, or if a scheduled command
+ * would ignore the new one. See also find_finished_job(), check_no_dependencies() and enqueue().
  */
 Datum
 jobq_rerun(PG_FUNCTION_ARGS)
@@ -174,7 +176,10 @@ jobq_rerun(PG_FUNCTION_ARGS)
 		headers->value =
 			DirectFunctionCall2(jsonb_delete, headers->value, CStringGetTextDatum("jobq_origin"));
 	if (!PG_ARGISNULL(1))
+	{
+		job_command_check_new_payload(queue, *headers);
 		call->args[ARG_PAYLOAD] = fcinfo->args[1];
+	}
 	if (call->args[ARG_PAYLOAD].isnull)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot rerun job " INT64_FORMAT " because its payload was not "
@@ -187,6 +192,9 @@ jobq_rerun(PG_FUNCTION_ARGS)
 		new_id = rerun_command(queue, PG_GETARG_INT64(0), call);
 	else
 		new_id = enqueue_one(call, "rerun", false, NULL);
+	if (job_command_is_scheduled_run(queue, *headers))
+		schedule_record_rerun(CStringGetTextDatum(queue->name + strlen(JOBQ_COMMAND_QUEUE_PREFIX)),
+							  queue->id, DatumGetInt64(new_id));
 	store_finished_close(&lookup);
 	return new_id;
 }
@@ -208,7 +216,7 @@ jobq_can_rerun(PG_FUNCTION_ARGS)
 	accepted = queue != NULL &&
 			   privileges_held_on_job(queue, PRIVILEGES_TO_READ, lookup.enqueued_by) &&
 			   (!queue->commands || privileges_held(queue, PRIVILEGE_ENQUEUE)) &&
-			   !slot_bool(lookup.row, Anum_history_dependent);
+			   !handler_is_unscheduled(queue) && !slot_bool(lookup.row, Anum_history_dependent);
 	store_finished_close(&lookup);
 	PG_RETURN_BOOL(accepted);
 }
