@@ -114,7 +114,9 @@ check 'pg_cron runs its jobs' eventually postgres \
 jobq_sql "SELECT FROM cron.alter_job(15, schedule := '0 3 29 2 *')"
 
 check 'step 1 lists the databases and roles' page $LIST
-check 'step 2 creates the procedure' page $CREATE
+check 'the page shows the script' diff <(sed 1,3d tools/jobq-import-pg-cron.sql) \
+	<(blocks doc/get-started/from-pg-cron.md number=$CREATE)
+check 'step 2 creates the procedure' psql -Xq -v ON_ERROR_STOP=1 -f tools/jobq-import-pg-cron.sql
 check 'step 3 runs it' page $RUN
 check 'jobs are deactivated if they are imported, and otherwise have a reason' is postgres \
 	"SELECT jobid, active, status, coalesce(r.schedule, reason)
@@ -176,6 +178,25 @@ check 'a name that jobq rejects is replaced' is postgres \
 	'SELECT schedule FROM cron_import.result WHERE jobid = 17' pg_cron_17
 jobq_sql "SELECT FROM cron.unschedule(16)"
 
+add_job stale # 18
+jobq_sql "INSERT INTO cron.job_run_details (jobid, runid, status)
+	VALUES (18, 1000, 'connecting'), (18, 1001, 'succeeded')"
+add_job url shop reports '0 3 29 2 *' "SELECT 'https://example.org/cron.php'"
+add_job today shop reports '0 3 29 2 *' 'SELECT current_date'
+for days in sat-sun 6-0 1,5-0 fri-mon sun-sat 0-0 mon-fri 6-7; do
+	add_job "days $days" shop reports "0 3 * 2 $days"
+done
+jobq_sql "ALTER ROLE reports SET TimeZone = 'America/Lima'"
+page $RUN >/dev/null
+check "only a job's latest run counts" is_active stale 0 1
+check 'a URL is not a use of pg_cron' is_active url 0 1
+check "current_date keeps its role's time zone" is shop \
+	"SELECT command FROM jobq.schedules WHERE name = 'today'" \
+	"SET TimeZone = 'America/Lima'; SELECT current_date"
+check 'a range that pg_cron never ran is skipped' is postgres \
+	"SELECT string_agg(jobname, ', ' ORDER BY jobid) FROM cron.job WHERE active AND jobid > 18" \
+	'days sat-sun, days 6-0, days 1,5-0, days fri-mon'
+
 # Hold the import just before and just after it commits the schedule. A sequence doesn't roll back,
 # so only the first attempt stops.
 jobq_sql "CREATE SEQUENCE stops;
@@ -199,6 +220,7 @@ for moment in before after; do
 		add_job "$name"
 		jobq_sql 'ALTER SEQUENCE stops RESTART'
 		page $RUN >/dev/null 2>&1 &
+		client=$!
 		check "$name: the import stops" eventually postgres "SELECT count(*) $stopped" 1
 		check "$name: the job is not active in both" \
 			is_active "$name" 0 "$([ $moment = after ] && echo 1 || echo 0)"
@@ -206,9 +228,9 @@ for moment in before after; do
 			jobq_sql "SELECT FROM setval('stops', 2)" # commits, so the crash can't undo it
 			jobq_restart immediate
 		else
-			jobq_sql "SELECT pg_terminate_backend(pid) $stopped" >/dev/null
+			eventually postgres "SELECT pg_terminate_backend(pid) $stopped" t
 		fi
-		wait $!
+		wait $client
 		check "$name: the import finishes by itself" eventually postgres \
 			"SELECT DISTINCT state FROM jobq.commands WHERE command ~ 'cron_import'" completed
 		check "$name: the job is active in jobq only, and once" is_active "$name" 0 1
