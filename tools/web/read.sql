@@ -428,7 +428,7 @@ FROM (
 		FROM (
 			SELECT r.scheduled_at, r.at, r.outcome, r.job_id::text AS id, r.job_state
 			FROM jobq.schedule_runs r
-			WHERE r.schedule = s.name AND r.outcome NOT IN ('paused', 'resumed')
+			WHERE r.schedule = s.name AND r.outcome NOT IN ('paused', 'resumed', 'unscheduled')
 			ORDER BY r.scheduled_at DESC
 			LIMIT s.share) r
 	) r

@@ -51,6 +51,7 @@ const OUTCOMES = {
 	skipped: ['notice', 'Skipped'],
 	paused: ['notice', 'Paused'],
 	resumed: ['notice', 'Resumed'],
+	unscheduled: ['notice', 'Unscheduled'],
 };
 
 // Returns the [tone, label] for a run's outcome.
