@@ -29,6 +29,7 @@
 #include "utils/datum.h"
 #include "utils/guc.h"
 #include "utils/json.h"
+#include "utils/portal.h"
 #include "utils/snapmgr.h"
 
 #include "api/delivery.h"
@@ -312,6 +313,7 @@ record_failure(const CommandJob *run, ErrorData *error, bool has_committed)
 
 	if (interrupt == HANDLER_NOT_INTERRUPTED && handler_run_is_shutdown_error(error))
 		interrupt = HANDLER_STOPPED;
+	PortalErrorCleanup(); /* a loop that commits has left its cursor pinned */
 	handler_run_reset_session();
 	MemoryContextSwitchTo(executor.batch_context);
 	if (disk_full)
@@ -391,7 +393,7 @@ jobq_command_main(Datum arg)
 {
 	/* With ALTER ROLE ... SET role, the command would run as a role that never supplied it. */
 	static const BackgroundWorkerSetting fixed[] = {{"role", "none"}};
-	CommandJob run = {0};
+	static CommandJob run; /* an exit callback may read it after an error has unwound the stack */
 
 	executor.slot = DatumGetInt32(arg);
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);

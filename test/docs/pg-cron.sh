@@ -228,7 +228,7 @@ for moment in before after; do
 			jobq_sql "SELECT FROM setval('stops', 2)" # commits, so the crash can't undo it
 			jobq_restart immediate
 		else
-			eventually postgres "SELECT pg_terminate_backend(pid) $stopped" t
+			jobq_sql "SELECT pg_terminate_backend(pid) $stopped" >/dev/null
 		fi
 		wait $client
 		check "$name: the import finishes by itself" eventually postgres \
@@ -252,6 +252,7 @@ done
 
 check 'step 4 removes the import' page $CLEAN_UP
 check 'the schedules outlive it' is_active after_crash 0 1
+check 'no process has crashed' diff /dev/null <(grep 'terminated by signal' "$JOBQ_TMP/server.log")
 check 'jobq.verify() finds nothing' is shop 'SELECT count(*) FROM jobq.verify()' 0
 
 echo "$passed passed, $failed failed"

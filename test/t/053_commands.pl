@@ -152,6 +152,13 @@ subtest evidence => sub {
 		'the error is kept');
 	like(sql('SELECT message FROM jobq.problems()'), qr/Last error: boom/, 'problems() shows it');
 	like(job_log($id), qr/before/, 'and so are the notices');
+	like(
+		outcome_of(
+			$me,
+			q{DO $$DECLARE n int; BEGIN FOR n IN VALUES (1), (2) LOOP COMMIT; RAISE 'in a loop'; END LOOP; END$$}
+		),
+		qr/^dead.*in a loop/s,
+		'also if a cursor has outlived a commit');
 	like(slurp_file($node->logfile), qr/ERROR:  boom.*?jobq job $id\b/s, 'the server logs it');
 
 	sql('ALTER ROLE me SET log_min_duration_statement = 0');
