@@ -320,6 +320,19 @@ BEGIN
 END
 $$;
 
+-- Like _enqueue(), but returns an empty string for a job that might be too large. The library then
+-- calls _enqueue() in a savepoint.
+CREATE OR REPLACE FUNCTION jobq._try_enqueue(queue text, payload text, name text, options text)
+	RETURNS text LANGUAGE plpgsql
+AS $$
+BEGIN
+	IF greatest(octet_length(payload), octet_length(options)) > 1024 * 1024 THEN
+		RETURN '';
+	END IF;
+	RETURN jobq._enqueue(queue, payload, name, options);
+END
+$$;
+
 -- Start replicating jobs to the jobq server, and resend all rows still in the outbox. The receiver
 -- skips duplicates, so it is safe to retry after a failure.
 CREATE OR REPLACE FUNCTION jobq.publish_outbox(name text DEFAULT 'jobq_outbox') RETURNS void
@@ -416,5 +429,5 @@ BEGIN
 	END LOOP;
 END$$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA jobq FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION jobq._enqueue, jobq._can_create_queue TO PUBLIC;
+GRANT EXECUTE ON FUNCTION jobq._enqueue, jobq._try_enqueue, jobq._can_create_queue TO PUBLIC;
 COMMIT;

@@ -51,6 +51,45 @@ enqueue_init_fcinfo(FunctionCallInfo call)
 		call->args[i] = (NullableDatum) {.isnull = true};
 }
 
+/* Check a payload or headers, which may be NULL. Returns false if that has declined the job. */
+static bool
+check_json(const JobTemplate *tmpl, const Jsonb *json, const char *argname)
+{
+	if (json == NULL ||
+		json_check_limits(json, tmpl->queue->max_payload_bytes) == JSON_WITHIN_LIMITS)
+		return true;
+	if (!enqueue_decline(tmpl))
+		queue_check_json(tmpl->queue, json, argname);
+	return false;
+}
+
+/* Enqueue the job that fcinfo describes, once enqueue_parse_args() has filled in the template. */
+static Datum
+enqueue_parsed(FunctionCallInfo fcinfo, const JobTemplate *tmpl)
+{
+	JobInput input = {0};
+
+	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
+	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
+	input.cost = fcinfo->args[ARG_COST];
+	if (!input.cost.isnull)
+		(void) arg_int32_range(fcinfo, ARG_COST, "cost", 1, 0, PG_INT32_MAX);
+	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
+	input.payload = PG_GETARG_JSONB_P(ARG_PAYLOAD);
+	input.headers = arg_json_object(fcinfo, ARG_HEADERS, "headers");
+	if (enqueue_precheck_size(tmpl->queue, &input) ||
+		(check_json(tmpl, input.payload, "payload") && check_json(tmpl, input.headers, "headers")))
+	{
+		if (input.unique_key == NULL)
+			insert_unkeyed_job(tmpl, &input);
+		else if (enqueue_unique(tmpl, &input) == ENQUEUE_DUPLICATE)
+			fcinfo->isnull = tmpl->on_conflict == CONFLICT_SKIP;
+	}
+	id_clear_inflight();
+	xact_call_end(false);
+	PG_RETURN_INT64(input.id);
+}
+
 /*
  * Common code for enqueue() and open_batch(). "parent" describes the parent of a spawned job, and
  * is otherwise NULL.
@@ -60,32 +99,26 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch
 			const DependencySpec *parent)
 {
 	JobTemplate tmpl;
-	JobInput input = {0};
 
 	enqueue_parse_args(fcinfo, function_name, opens_batch, &tmpl);
 	if (parent)
 		tmpl.deps = *parent;
-	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
-	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
-	input.cost = fcinfo->args[ARG_COST];
-	if (!input.cost.isnull)
-		(void) arg_int32_range(fcinfo, ARG_COST, "cost", 1, 0, PG_INT32_MAX);
-	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
-	input.payload = PG_GETARG_JSONB_P(ARG_PAYLOAD);
-	input.headers = arg_json_object(fcinfo, ARG_HEADERS, "headers");
-	if (!enqueue_precheck_size(tmpl.queue, &input))
-	{
-		queue_check_json(tmpl.queue, input.payload, "payload");
-		queue_check_json(tmpl.queue, input.headers, "headers");
-	}
+	return enqueue_parsed(fcinfo, &tmpl);
+}
 
-	if (input.unique_key == NULL)
-		insert_unkeyed_job(&tmpl, &input);
-	else if (enqueue_unique(&tmpl, &input) == ENQUEUE_DUPLICATE)
-		fcinfo->isnull = tmpl.on_conflict == CONFLICT_SKIP;
-	id_clear_inflight();
-	xact_call_end(false);
-	PG_RETURN_INT64(input.id);
+/*
+ * Like enqueue(). But if "declined" is not NULL, and the payload or headers exceed the queue's limits
+ * or the unique key is taken, set *declined instead of raising an error. The result is then
+ * meaningless.
+ */
+Datum
+enqueue_or_decline(FunctionCallInfo fcinfo, bool *declined)
+{
+	JobTemplate tmpl;
+
+	enqueue_parse_args(fcinfo, "enqueue", false, &tmpl);
+	tmpl.declined = declined;
+	return enqueue_parsed(fcinfo, &tmpl);
 }
 
 /*

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * enqueue_json.c
- *		Converts JSON options to enqueue() arguments; jobq._enqueue() and jobq._enqueue_json().
+ *		Converts JSON options to enqueue() arguments; jobq._enqueue() and its variants.
  *
  * The client libraries, spawn(), schedules and the outbox all describe a job as a JSON object whose
  * keys are enqueue() argument names. We get the names and types from the catalog, but only for the
@@ -32,6 +32,7 @@
 #include "cache/privileges.h"
 
 PG_FUNCTION_INFO_V1(jobq_enqueue_text);
+PG_FUNCTION_INFO_V1(jobq_try_enqueue);
 PG_FUNCTION_INFO_V1(jobq_enqueue_json);
 
 /*
@@ -177,12 +178,12 @@ enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object, const char 
 
 /*
  * Enqueue a job, taking the queue and payload from "call" and the remaining arguments from
- * "options", which may be NULL.
+ * "options", which may be NULL. For "declined", see enqueue_or_decline().
  *
  * Errors: 22023 if options is not an object. See also enqueue_json_set_args() and enqueue().
  */
 static Datum
-enqueue_with_options(FunctionCallInfo call, Jsonb *options)
+enqueue_with_options(FunctionCallInfo call, Jsonb *options, bool *declined)
 {
 	if (options && !JB_ROOT_IS_OBJECT(options))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -190,13 +191,39 @@ enqueue_with_options(FunctionCallInfo call, Jsonb *options)
 	if (options)
 		enqueue_json_set_args(call, &options->root, "options",
 							  ARG_BIT(ARG_QUEUE) | ARG_BIT(ARG_PAYLOAD));
-	return enqueue_one(call, "enqueue", false, NULL);
+	return enqueue_or_decline(call, declined);
 }
 
 static Jsonb *
 parse_jsonb(const text *json)
 {
 	return DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(text_to_cstring(json))));
+}
+
+/* Common code for _enqueue() and _try_enqueue(). */
+static Datum
+enqueue_text(FunctionCallInfo fcinfo, bool may_decline)
+{
+	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
+	char digits[MAXINT8LEN + 1] = "";
+	bool declined = false;
+	Datum id;
+
+	(void) check_call_allowed("enqueue", CALL_WRITES);
+	arg_not_null(fcinfo, ARG_QUEUE, "queue");
+	if (queue_find(PG_GETARG_TEXT_PP(ARG_QUEUE)) == NULL &&
+		privileges_may_create_queue(GetUserId()))
+		PG_RETURN_NULL();
+	enqueue_init_fcinfo(call);
+	for (int i = 0; i <= ARG_NAME; i++)
+		call->args[i] = fcinfo->args[i];
+	if (!PG_ARGISNULL(ARG_PAYLOAD))
+		call->args[ARG_PAYLOAD].value = JsonbPGetDatum(parse_jsonb(PG_GETARG_TEXT_PP(ARG_PAYLOAD)));
+	id = enqueue_with_options(call, PG_ARGISNULL(3) ? NULL : parse_jsonb(PG_GETARG_TEXT_PP(3)),
+							  may_decline ? &declined : NULL);
+	if (!declined)
+		(void) pg_lltoa(call->isnull ? 0 : DatumGetInt64(id), digits);
+	PG_RETURN_TEXT_P(cstring_to_text(digits));
 }
 
 /*
@@ -210,23 +237,14 @@ parse_jsonb(const text *json)
 Datum
 jobq_enqueue_text(PG_FUNCTION_ARGS)
 {
-	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
-	char digits[MAXINT8LEN + 1];
-	Datum id;
+	return enqueue_text(fcinfo, false);
+}
 
-	(void) check_call_allowed("enqueue", CALL_WRITES);
-	arg_not_null(fcinfo, ARG_QUEUE, "queue");
-	if (queue_find(PG_GETARG_TEXT_PP(ARG_QUEUE)) == NULL &&
-		privileges_may_create_queue(GetUserId()))
-		PG_RETURN_NULL();
-	enqueue_init_fcinfo(call);
-	for (int i = 0; i <= ARG_NAME; i++)
-		call->args[i] = fcinfo->args[i];
-	if (!PG_ARGISNULL(ARG_PAYLOAD))
-		call->args[ARG_PAYLOAD].value = JsonbPGetDatum(parse_jsonb(PG_GETARG_TEXT_PP(ARG_PAYLOAD)));
-	id = enqueue_with_options(call, PG_ARGISNULL(3) ? NULL : parse_jsonb(PG_GETARG_TEXT_PP(3)));
-	(void) pg_lltoa(call->isnull ? 0 : DatumGetInt64(id), digits);
-	PG_RETURN_TEXT_P(cstring_to_text(digits));
+/* jobq._try_enqueue(): like _enqueue(), but return an empty string if the job is declined. */
+Datum
+jobq_try_enqueue(PG_FUNCTION_ARGS)
+{
+	return enqueue_text(fcinfo, true);
 }
 
 /* jobq._enqueue_json(queue, payload, options): like enqueue(), with options in a JSON object. */
@@ -240,7 +258,7 @@ jobq_enqueue_json(PG_FUNCTION_ARGS)
 	enqueue_init_fcinfo(call);
 	for (int i = 0; i <= ARG_PAYLOAD; i++)
 		call->args[i] = fcinfo->args[i];
-	id = enqueue_with_options(call, PG_ARGISNULL(2) ? NULL : PG_GETARG_JSONB_P(2));
+	id = enqueue_with_options(call, PG_ARGISNULL(2) ? NULL : PG_GETARG_JSONB_P(2), NULL);
 	fcinfo->isnull = call->isnull;
 	return id;
 }

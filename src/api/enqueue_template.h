@@ -67,6 +67,9 @@ typedef struct JobTemplate
 	DependencySpec deps;
 	TimestampTz run_at;   /* requested start time, even for pending jobs */
 	RoleRef *enqueued_by; /* current user, or NULL if that user manages the queue */
+
+	/* If not NULL, an invalid payload or a taken key sets *declined instead of raising an error. */
+	bool *declined;
 } JobTemplate;
 
 /* Per-job input values. */
@@ -95,6 +98,15 @@ enqueue_precheck_size(const QueueInfo *queue, JobInput *input)
 	input->size_bound =
 		input->payload_bound + (input->headers ? json_size_upper_bound(input->headers) : 0);
 	return input->size_bound < queue->max_payload_bytes && utf8_always_convertible();
+}
+
+/* Decline the job and return true, if the caller prefers that to an error. */
+static inline bool
+enqueue_decline(const JobTemplate *tmpl)
+{
+	if (tmpl->declined)
+		*tmpl->declined = true;
+	return tmpl->declined != NULL;
 }
 
 extern void enqueue_fill_job_slot(TupleTableSlot *slot, const JobTemplate *tmpl,

@@ -74,6 +74,12 @@ adjust_start_time(const UniqueEnqueueState *state, TimestampTz created, bool pen
 	return tmpl;
 }
 
+static bool
+is_declined(const UniqueEnqueueState *state)
+{
+	return state->tmpl->declined && *state->tmpl->declined;
+}
+
 /* Insert a new job, after a lookup has found that the key has no live owner. */
 static EnqueueResult
 insert_keyed_job(UniqueEnqueueState *state)
@@ -206,9 +212,12 @@ try_replace_keyed_job(UniqueEnqueueState *state)
 	Snapshot snapshot;
 	EnqueueResult result;
 	int64 owner_id;
+	bool is_free =
+		enqueue_key_is_free(state->tmpl, &state->unique, state->input->unique_key, &owner_id);
 
-	if (enqueue_key_is_free(state->tmpl, &state->unique, state->input->unique_key, &owner_id) ||
-		state->unique.owner.job_id == 0)
+	if (is_declined(state))
+		return ENQUEUE_DUPLICATE;
+	if (is_free || state->unique.owner.job_id == 0)
 		return insert_keyed_job(state);
 	store_unique_end(&state->unique.lookup);
 	state->old_job = store_create_slot(state->tables.job);
@@ -223,8 +232,12 @@ static EnqueueResult
 try_insert_keyed_job(UniqueEnqueueState *state)
 {
 	int64 owner_id;
+	bool is_free =
+		enqueue_key_is_free(state->tmpl, &state->unique, state->input->unique_key, &owner_id);
 
-	if (enqueue_key_is_free(state->tmpl, &state->unique, state->input->unique_key, &owner_id))
+	if (is_declined(state))
+		return ENQUEUE_DUPLICATE;
+	if (is_free)
 		return insert_keyed_job(state);
 	if (owner_id == 0)
 		return ENQUEUE_RETRY;

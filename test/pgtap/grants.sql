@@ -92,6 +92,7 @@ INSERT INTO expected
 		('enqueue_many', 'e', $$SELECT status FROM jobq.enqueue_many('{q}', '[1]')$$),
 		('enqueue', 'e', $$SELECT jobq.enqueue('garden', batch => {batch}) > 0$$),
 		('_enqueue', 'e', $$SELECT jobq._enqueue('{q}', '1', NULL, NULL)::bigint > 0$$),
+		('_try_enqueue', 'e', $$SELECT jobq._try_enqueue('{q}', '1', NULL, NULL)::bigint > 0$$),
 		('_enqueue_json', 'e', $$SELECT jobq._enqueue_json('{q}', '1', NULL) > 0$$),
 		('_dequeue_any', 'c',
 			$$SELECT jobq._dequeue_any('{{q}}', 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL,

@@ -35,7 +35,7 @@ sub install
 		shift);
 }
 install('the outbox installs on a server without jobq');
-for my $function (qw(enqueue enqueue_many _enqueue))
+for my $function (qw(enqueue enqueue_many _enqueue _try_enqueue))
 {
 	my $arguments =
 	  "SELECT pg_get_function_arguments('jobq.$function'::regproc), pg_get_function_result('jobq.$function'::regproc)";

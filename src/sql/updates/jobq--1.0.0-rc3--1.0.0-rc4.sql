@@ -56,6 +56,15 @@ ALTER TABLE jobq_internal.schedule_run DROP CONSTRAINT well_formed,
 	ADD CONSTRAINT well_formed CHECK (
 		outcome IN ('enqueued', 'skipped', 'missed', 'failed', 'paused', 'resumed', 'unscheduled'));
 
+CREATE FUNCTION jobq._try_enqueue(queue text, payload text, name text, options text)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_try_enqueue';
+CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq._try_enqueue');
+
+COMMENT ON FUNCTION jobq._try_enqueue IS
+'Internal: like _enqueue(), but returns an empty string instead of raising an error if the payload or
+headers exceed the queue''s limits, or the unique key is taken. The caller can then get the error from
+_enqueue() in a savepoint, and needs none for the other jobs.';
+
 CALL jobq_internal.extend_signature('jobq._dequeue_any', $$(queues text[], max_jobs int, lease interval, worker text,
 	wait interval, group_batch int, groups text, max_each int[], max_bytes int,
 	group_batch_each int[], claim_id bigint, handlers text DEFAULT NULL,
@@ -94,6 +103,7 @@ is `wait "NAME"` for suspend(), `job ID` with the lowest ID for await(), or null
 - 4: The job has waits that _finished_waits() would return.
 - 8: The job is a member of a batch, other than a child job.
 - 16, 32: The timeout is the handler''s or the queue''s, respectively, and not the job''s own.
+- 64: The job has been dequeued before, even if a retry by hand has reset `attempt`.
 
 A newline precedes each job, and a tab follows each comma between its fields. Neither character
 appears anywhere else.';
