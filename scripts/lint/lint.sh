@@ -175,6 +175,9 @@ check 'Python types in the async comparison (mypy)' "$venv/bin/mypy" --strict --
 	--ignore-missing-imports --allow-subclassing-any bench/peers/asyncio_queues/*.py
 check "Python types in the comparison's summary (mypy)" "$venv/bin/mypy" --strict --cache-dir=/dev/null \
 	--ignore-missing-imports --follow-imports=silent --allow-untyped-calls bench/peers/{headline,summaries}.py
+check 'Python types in the Django example (mypy)' "$venv/bin/mypy" --strict --cache-dir=/dev/null \
+	--ignore-missing-imports --allow-subclassing-any --allow-untyped-decorators \
+	examples/django/reports/{models,settings,tasks,views}.py
 check 'JavaScript, TypeScript and CSS format (Prettier)' js_format --check
 check 'JavaScript and TypeScript (ESLint)' lint_js
 check 'JSDoc types in the dashboard (tsc)' check_page_types

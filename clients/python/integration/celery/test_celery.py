@@ -448,6 +448,19 @@ def test_delayed_task_for_a_new_queue_joins_a_sqlalchemy_transaction():
         assert jobs(result) == expected
 
 
+def test_a_transaction_survives_a_task_that_is_too_large():
+    engine = sqlalchemy.create_engine("postgresql+psycopg:///shop", poolclass=sqlalchemy.NullPool)
+    for db in psycopg.connect("dbname=shop"), sqlalchemy.orm.Session(engine):
+        with db, jobq.celery.using(db):
+            before = tasks.add.delay(1, 1)
+            with pytest.raises(Exception, match="too large") as caught:
+                tasks.add.delay("x" * 20_000_000, "")
+            after = tasks.add.delay(2, 2)
+            db.commit()
+        assert jobq.errors.sqlstate(caught.value) == "JQ004"
+        assert (value(before), value(after)) == (2, 4)
+
+
 def test_task_joins_a_transaction_through_an_outbox():
     as_superuser("CREATE DATABASE managed OWNER shop", "postgres")
     with psycopg.connect(dbname="managed", autocommit=True) as db:

@@ -22,6 +22,19 @@ run_pytest()
 		-q -W error -p no:cacheprovider --ds shop.settings "$@"
 }
 
+example()
+{
+	PGUSER=developer PGDATABASE=reports "$django_python" examples/django/manage.py "$@"
+}
+
+example_has_schedule()
+{
+	jobq_sql 'CREATE DATABASE reports OWNER developer' && example migrate &&
+		example makemigrations --check &&
+		PGDATABASE=reports jobq_sql "SELECT name, timezone, payload -> 'kwargs' FROM jobq.schedules" |
+		grep -Fx 'delete-old-reports|Europe/Berlin|{"days": 90}'
+}
+
 nothing_is_left()
 {
 	! jobq_sql "SELECT datname FROM pg_database WHERE datname ~ 'shop'" | grep .
@@ -34,6 +47,8 @@ check 'manage.py test' manage test shop.tests --noinput
 check 'manage.py test drops its database' nothing_is_left
 check 'pytest-django, without migrations' run_pytest --no-migrations $project/with_pytest.py
 check 'pytest-django drops its database' nothing_is_left
+check 'the example passes its tests' example test reports --noinput
+check 'the example applies its schedule' example_has_schedule
 check 'manage.py test --parallel 4' manage test shop --noinput --parallel 4
 check 'manage.py test --parallel drops its databases' nothing_is_left
 

@@ -1,6 +1,7 @@
 """Runs a worker for the jobs defined in the given modules.
 
-Connects using DATABASE_URL or the PG* environment variables.
+Connects using DATABASE_URL or the PG* environment variables. If DJANGO_SETTINGS_MODULE is set, it
+sets up Django first.
 """
 
 import argparse
@@ -16,6 +17,7 @@ from collections.abc import Callable, Mapping
 from types import ModuleType
 from typing import Any
 
+from ._worker.django_setup import set_up_django
 from ._worker.logs import configure_default_logging
 from ._worker.worker import ABORT_GRACE, Worker
 from .errors import Stuck
@@ -171,6 +173,7 @@ def main() -> None:
     )
     parsed = parser.parse_args()
     sys.path.insert(0, "")
+    set_up_django()
     modules = [_import_module(parser, name) for name in parsed.modules]
     around_job = [_import_object(parser, name) for name in parsed.around_job]
     lifespan = None if parsed.lifespan is None else _import_object(parser, parsed.lifespan)
@@ -180,7 +183,7 @@ def main() -> None:
     worker = Worker(url, jobs=modules, around_job=around_job, lifespan=lifespan, **options)
     # Don't let a SIGTERM that arrives after the worker has stopped kill the process.
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())
-    run_command(worker, after_imports=configure_default_logging)
+    run_command(worker, before_imports=set_up_django, after_imports=configure_default_logging)
 
 
 if __name__ == "__main__":

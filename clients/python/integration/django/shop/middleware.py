@@ -11,5 +11,5 @@ def send_language(jobs):
 
 
 def use_language(job):
-    with translation.override(job.headers.get("language", settings.LANGUAGE_CODE)):
+    with translation.override(job.headers.get("language") or settings.LANGUAGE_CODE):
         yield

@@ -39,7 +39,8 @@ TASKS = {"default": {"BACKEND": "jobq.django.Backend"}}
 DATABASES["default"].setdefault("OPTIONS", {})["pool"] = {"min_size": 1, "max_size": 10}
 DATABASES["default"] |= {"CONN_MAX_AGE": 0, "CONN_HEALTH_CHECKS": True}
 
-TASKS["default"] |= {"QUEUES": ["default", "billing"], "OPTIONS": {"keep_completed": "7 days"}}
+TASKS["default"]["QUEUES"] = ["default", "billing"]
+TASKS["default"].setdefault("OPTIONS", {})["keep_completed"] = "7 days"
 TASKS["default"]["OPTIONS"] |= {
     "around_enqueue": ["shop.middleware.send_language"],
     "around_job": ["shop.middleware.use_language"],

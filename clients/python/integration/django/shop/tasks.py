@@ -142,3 +142,28 @@ signals.task_finished.connect(write_status)
 @task
 async def query_in_executor(sql):
     return await asyncio.to_thread(query.call, sql)
+
+
+@task(takes_context=True)
+def until_stopped(context, path):
+    context.progress({"done": 1})
+    context.log("started")
+    while context.reason is None:
+        threading.Event().wait(0.01)
+    pathlib.Path(path).write_text(context.reason)
+    context.check()
+
+
+@task(takes_context=True)
+async def until_stopped_async(context, path):
+    until_stopped.func(context, path)
+
+
+@task(max_attempts=3, backoff=lambda attempt, error: error.args[0] or jobq.Discard())
+def fail(delay):
+    raise OSError(delay)
+
+
+@task(queue_name="billing", priority=7, expires_in="1 hour", group_key=lambda days=30: days)
+def empty_trash(days=30):
+    return days

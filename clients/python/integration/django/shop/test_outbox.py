@@ -24,7 +24,7 @@ for backend in TASKS.values():
 """
 
 ENQUEUE = """
-from django.db import transaction
+from django.db import DatabaseError, transaction
 from jobq.django import admin
 from shop.tasks import confirm, misbehave
 
@@ -32,7 +32,11 @@ assert admin._databases() == ["jobs"]
 with transaction.atomic():
     confirm.enqueue("rolled back")
     transaction.set_rollback(True)
-confirm.enqueue("ada")
+with transaction.atomic():
+    try:
+        confirm.enqueue("x" * 17_000_000)
+    except DatabaseError:
+        confirm.enqueue("ada")
 misbehave.enqueue("key")
 confirm.using(backend="jobs").enqueue("grace")  # as if it had arrived through the outbox
 """
@@ -76,3 +80,10 @@ class Outbox(SimpleTestCase):
         self.assertEqual(managed.execute(query + " ORDER BY id DESC").fetchall(), expected)
         results = jobs.execute("SELECT result FROM jobq.jobs").fetchall()
         self.assertEqual(results, [("confirmed to grace",)])
+
+        schedule = {"task": "shop.tasks.echo", "cron": "@daily"}
+        options = f"TASKS['default']['OPTIONS'] = {dict(schedules={'daily': schedule})}"
+        (directory / "misplaced.py").write_text(settings + options)
+        command = [sys.executable, "manage.py", "migrate", "--settings=misplaced"]
+        failed = subprocess.run(command, cwd=HERE.parent, env=env, capture_output=True, text=True)
+        self.assertIn("has schedules, but its database only has an outbox", failed.stderr)

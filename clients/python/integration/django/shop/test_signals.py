@@ -44,8 +44,11 @@ class Signals(TransactionTestCase):
         self.assertEqual(len(finished), 4)
         for result, expected in started + finished:
             for field in dataclasses.fields(result):
-                if field.name != "finished_at":
-                    self.assertEqual(getattr(result, field.name), getattr(expected, field.name))
+                value, stored_value = getattr(result, field.name), getattr(expected, field.name)
+                if field.name in ("started_at", "last_attempted_at") and result.attempts == 1:
+                    self.assertLessEqual(stored_value, value)  # may be the worker's own time
+                elif field.name != "finished_at":
+                    self.assertEqual(value, stored_value)
         for result, _ in finished:
             self.assertLess(result.last_attempted_at, result.finished_at)
 
@@ -99,8 +102,8 @@ class Signals(TransactionTestCase):
         ):
             work(f"--queue=default={count}")
         self.assertEqual({stored(task).status for task in tasks}, {"SUCCESSFUL"})
-        for call in ("jobq.job(", "jobq._complete_many("):
-            self.assertEqual(sum(call in sql for sql in sent), 1, call)
+        for call, times in ("jobq.job(", 0), ("jobq._complete_many(", 1):
+            self.assertEqual(sum(call in sql for sql in sent), times, call)
 
     def test_atomic_task_that_cannot_begin_is_released_and_finishes_once(self):
         started, finished = self.record(signals.task_started), self.record(signals.task_finished)

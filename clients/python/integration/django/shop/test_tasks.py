@@ -23,11 +23,12 @@ from django.db import connection, connections, transaction
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
 from django.utils import timezone, translation
-from jobq.django import JobError
+from jobq.django import JobError, _backend
 from jobq.django._handler import database_url
 from jobq.django.testing import reset_tasks, run_tasks
 
 from shop.models import Order
+from shop.plain_jobs import count_orders
 from shop.tasks import (
     charge,
     confirm,
@@ -38,7 +39,7 @@ from shop.tasks import (
     note_finish,
     second_try,
 )
-from shop.test_outbox import manual
+from shop.test_outbox import ROOT, manual
 from shop.tests import rows
 
 HERE = pathlib.Path(__file__).parent
@@ -215,12 +216,16 @@ class InTransaction(RunTasks, TestCase):
         self.assertIs(reloaded(first).errors[0].exception_class, JobError)
 
     def test_unique_keys_belong_to_one_task_and_need_a_conflict_policy(self):
+        self.enterContext(mock.patch.dict(_backend._incomplete_keys))
+
         def keyed(task, **options):
             return dataclasses.replace(task, unique_key=lambda value: value, **options)
 
         with self.assertRaisesMessage(TypeError, "must set on_conflict or unique_for"):
             keyed(echo).enqueue(7)
         keyed(echo).enqueue(None)  # no key
+        (warning,) = checks.run_checks()
+        self.assertEqual((warning.id, warning.msg.split()[0]), ("jobq.W001", "shop.tasks.echo"))
         for key in 7, "x" * 256:
             kept = keyed(confirm, unique_for="1 hour").enqueue(key)
             first, second = (keyed(echo, on_conflict="replace").enqueue(key) for _ in range(2))
@@ -339,6 +344,15 @@ class Worker(TransactionTestCase):
         with self.assertRaisesMessage(CommandError, "'mial' is not in the QUEUES setting"):
             call_command("jobq_worker", "--queue=mial")
 
+    def test_the_librarys_own_command_sets_up_django(self):
+        name = connection.settings_dict["NAME"]
+        command = [sys.executable, "-m", "jobq", "shop.plain_jobs", "--until-empty"]
+        for options in [], ["--processes=1"]:
+            job_id = count_orders.enqueue(connection)
+            env = os.environ | {"SHOP_DATABASE": name, "PGDATABASE": name}
+            subprocess.run([*command, *options], cwd=HERE.parent, env=env, capture_output=True)
+            self.assertEqual(jobq.get_job(connection, job_id).result, 0)
+
     def test_unknown_task_is_released_for_other_workers(self):
         ((new,),) = rows("SELECT jobq.enqueue('default', name => 'shop.tasks.of_next_version')")
         known = echo.enqueue(1)
@@ -428,7 +442,8 @@ class Setup(SimpleTestCase):
             self.assertIn("sslrootcert=/ca", database_url("default"))
 
     def test_manual_examples_match_this_project(self):
-        project = "".join(path.read_text() for path in HERE.parent.rglob("*.py"))
+        paths = *HERE.parent.rglob("*.py"), *(ROOT / "examples/django").rglob("*.py")
+        project = "".join(path.read_text() for path in paths)
         for example in manual("doc/frameworks/django.md", "after=\\f").split("\f")[:-1]:
             for part in example.split("\n\n\n"):
                 self.assertTrue(part in project or textwrap.indent(part, "    ") in project, part)

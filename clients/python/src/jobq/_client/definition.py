@@ -27,6 +27,7 @@ from .._db.value_check import Mode, to_jsonb
 from .._job import bulk as _bulk
 from .._job import middleware
 from .._job.annotations import get_parameters
+from .._job.backoff import check_backoff
 from .._job.checkpoint import CHECKPOINT_STEP
 from .._job.custom_parse import PARSE_IS_ASYNC
 from .._job.enqueue_options import (
@@ -43,8 +44,9 @@ from .._job.result_codec import RETURN_NOTHING, ResultCodec, codec_for
 from .._job.run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
 from .._text import UnreadableJson, interval
 from ..errors import ResultDropped, dropped_reason, raise_if_outcome
-from . import declared_schedules, shared_enqueue
+from . import declared_schedules, guarded_enqueue, shared_enqueue
 from .enqueue import check_derived_key, parse_job_id, parse_job_ids, send_jobs
+from .schedules import unschedulable
 
 Function = Callable[..., Any]
 
@@ -146,11 +148,7 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
         self.queue = queue
         self.name = name or function.__name__
         self.tx = tx
-        if backoff is not None and (not callable(backoff) or inspect.iscoroutinefunction(backoff)):
-            raise TypeError(
-                f'the backoff option of job "{self.name}" must be a synchronous function (attempt,'
-                f" error) -> delay, not {backoff!r}"
-            )
+        check_backoff(self.name, backoff)
         self.backoff = backoff
         self.around_enqueue = middleware.build_chain(around_enqueue)
         self.around_job = middleware.build_chain(around_job)
@@ -366,10 +364,7 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
         """Raises TypeError if the definition has an option that schedules don't support."""
         for option in (*self._defaults, *self._derived_options):
             if option not in ScheduleOptions.__annotations__ or option in _UNIQUE_KEY_OPTIONS:
-                raise TypeError(
-                    f'cannot schedule job "{self.name}" because schedules do not support its'
-                    f" {option} option: schedule a separate job that enqueues it"
-                )
+                raise unschedulable(self.name, option)
 
     @overload
     def enqueue(  # type: ignore[overload-overlap]
@@ -405,7 +400,7 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
         """
         drivers.check_connection(db)
         plan = self._enqueue_plan("enqueue", [payload], options, parse_job_id, name=self.name)
-        return shared_enqueue.run_plan(db, plan)
+        return (guarded_enqueue if drivers.is_django(db) else shared_enqueue).run_plan(db, plan)
 
     @overload
     def enqueue_many(  # type: ignore[overload-overlap]
@@ -434,7 +429,7 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
         plan = self._enqueue_plan(
             "enqueue_many", as_list("payloads", payloads), options, parse_job_ids, name=self.name
         )
-        return drivers.run_plan(db, plan)
+        return (guarded_enqueue if drivers.is_django(db) else drivers).run_plan(db, plan)
 
     @overload
     def open_batch(  # type: ignore[overload-overlap]
@@ -459,7 +454,7 @@ class Definition[P, R = Any](BaseDefinition[P, R]):
         """
         drivers.check_connection(db)
         plan = self._enqueue_plan("open_batch", [payload], options, parse_job_id, name=self.name)
-        return drivers.run_plan(db, plan)
+        return (guarded_enqueue if drivers.is_django(db) else drivers).run_plan(db, plan)
 
     @overload
     def schedule(  # type: ignore[overload-overlap]

@@ -67,6 +67,14 @@ class ScheduleInfo:
     """Why the schedule is broken or failed to enqueue a job."""
 
 
+def unschedulable(job_name: str, option: str) -> TypeError:
+    """Returns the error for a job that has an option which schedules lack."""
+    return TypeError(
+        f'cannot schedule job "{job_name}" because schedules do not support its {option} option:'
+        " schedule a separate job that enqueues it"
+    )
+
+
 def schedule_in_same_queue(
     name: str, queue: str, save: Callable[[str], QueryPlan[Rows]]
 ) -> QueryPlan[Rows]:

@@ -108,7 +108,12 @@ def in_transaction(db: Any) -> bool:
             return bool(getattr(db, name)())
     if hasattr(db, "pgconn"):  # psycopg begins a transaction implicitly
         return not db.autocommit or db.info.transaction_status != 0
-    return bool(getattr(db, "in_atomic_block", True))  # Django
+    return not (is_django(db) and db.get_autocommit())
+
+
+def is_django(db: Any) -> bool:
+    """Whether `db` is one of Django's connections."""
+    return hasattr(db, "in_atomic_block")
 
 
 def _is_sqlalchemy(db: Any) -> bool:

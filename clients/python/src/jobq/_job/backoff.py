@@ -1,5 +1,6 @@
 """Chooses whether and when a failed job is retried."""
 
+import inspect
 import logging
 from typing import Any
 
@@ -9,6 +10,15 @@ from .outcomes import Fail
 from .run import Backoff, JobRun
 
 MAX_RETRY_PLANS = 100  # limits the errors that a retry loop around a step keeps in memory
+
+
+def check_backoff(job_name: str, backoff: object) -> None:
+    """Raises TypeError unless `backoff` is None or a synchronous function."""
+    if backoff is not None and (not callable(backoff) or inspect.iscoroutinefunction(backoff)):
+        raise TypeError(
+            f'the backoff option of job "{job_name}" must be a synchronous function (attempt,'
+            f" error) -> delay, not {backoff!r}"
+        )
 
 
 def would_retry(run: JobRun, error: BaseException) -> bool:

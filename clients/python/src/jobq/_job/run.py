@@ -26,6 +26,7 @@ from .._db.dequeue import (
     HAS_QUEUE_TIMEOUT,
     IS_BATCH_MEMBER,
     IS_CHILD,
+    WAS_DEQUEUED_BEFORE,
     RawPayload,
 )
 from .._db.json import as_stored
@@ -93,7 +94,7 @@ class BaseDefinition[P, R = Any](abc.ABC):
     # Called in the worker's own process, before the job starts. It may discover the job's limits,
     # and returns whether the job must be claimed again to get them.
     needs_new_claim: Callable[[JobRun], bool] | None
-    # Whether to send Action.READ_JOB as soon as a job is claimed, for a framework adapter to use.
+    # Whether to send Action.READ_JOB as soon as a job is claimed again, for a framework adapter.
     prefetches_job_info: bool
     # Whether to skip the new thread that each sync job gets under Django.
     reuses_django_threads: bool
@@ -265,6 +266,7 @@ class JobRun(Lifecycle):
         "updates",
         "used_checkpoints",
         "waiting_since",
+        "worker_name",
         "worker_task",
         "writer",
     )
@@ -272,6 +274,7 @@ class JobRun(Lifecycle):
     definition: BaseDefinition[Any]
     queue_pattern: str  # the configured queue name or pattern that matched this job
     writer: JobWriter
+    worker_name: str
     listed_tasks: frozenset[str]  # the framework's tasks whose limits the claim carried
     waiting_since: float  # when a prefetched job began to wait for a slot
     tx_deadline: float  # while `awaiting_tx` is set, when to give up and release the job
@@ -391,6 +394,11 @@ class JobRun(Lifecycle):
         if not (self.outlasted_grace_period and self.crash_uses_attempt and self.is_last_attempt):
             return False
         return not (self.is_repeatable or self.steps or self.definition.tx or self.chunk)
+
+    @property
+    def is_first(self) -> bool:
+        """Whether the job has never been claimed before, and so has no earlier attempts."""
+        return self.attempt == 1 and self.flags & WAS_DEQUEUED_BEFORE == 0
 
     @property
     def is_child(self) -> bool:

@@ -508,6 +508,7 @@ class Claimer(threading.Thread):
             run.flags, run.stuck_after = flags, self._stuck_after
             run.round, run.unreached_wait = job_round, last_wait
             run.writer, run.on_tx_state = self._results, on_tx_state
+            run.worker_name = self._worker_name
             run.queue_pattern = (
                 queue
                 if queue in self._slots.active_queues
@@ -539,7 +540,7 @@ class Claimer(threading.Thread):
                 last_by_token[run.token] = run
             if not run.has_predecessor:
                 heads.append(run)
-            if definition is not None and definition.prefetches_job_info:
+            if definition is not None and definition.prefetches_job_info and not run.is_first:
                 run.prefetched_lookup = run.look_up(Action.READ_CLAIMED_JOB)
             self._slots.claimed.add(run)
         if claimed:

@@ -201,7 +201,7 @@ class _InlineRunner:
             )
             run.set_headers_and_steps(headers, steps)
             run.group_key, run.flags, run.writer = group_key, flags, self
-            run.round, run.unreached_wait = job_round, last_wait
+            run.round, run.unreached_wait, run.worker_name = job_round, last_wait, "run_all"
             definition = self._handlers.for_job(run)
             if definition is None or unreadable_reason(run) is not None:
                 unhandled.append(run)

@@ -15,6 +15,7 @@ from kombu.utils.functional import maybe_list
 from kombu.utils.uuid import uuid
 
 from .. import _text
+from .._client import guarded_enqueue
 from .._client.enqueue import enqueue_statement
 from .._db import drivers
 from .._db.connection import Connection, ConnectionLost
@@ -281,7 +282,11 @@ class Channel(virtual.Channel):
                 transport = self.connection
                 db = connection_for_task(transport.session)
                 settings = transport.queue_settings
-                self._run(_messages.enqueue_task(target.queue, settings, message, priority), db)
+                plan = _messages.enqueue_task(target.queue, settings, message, priority)
+                if db is transport.session:
+                    self._run(plan)
+                else:
+                    guarded_enqueue.run_plan(db, plan)
             else:
                 self._put_if_queue_exists(target, message, priority)
 

@@ -1,110 +1,53 @@
 """The backend: enqueues tasks on Django's connection, and reads their results."""
 
 import contextlib
-import dataclasses
 import datetime
 import hashlib
+import importlib
 import json
 import re
 import warnings
-from collections.abc import Callable, Iterator
-from typing import Any, Literal
+from collections.abc import Iterator
+from typing import Any, get_args
 
 from django.apps import apps
 from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.db import DEFAULT_DB_ALIAS, connections
-from django.tasks import TaskResultStatus, base, signals, task_backends
+from django.tasks import TaskResultStatus, signals, task_backends
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from .._checks import option_hint
+from .._client import guarded_enqueue
 from .._client.enqueue import check_derived_key, parse_job_id, send_jobs
 from .._client.manage_jobs import JobInfo, get_job
-from .._db import drivers
 from .._db.json import pack_to_jsonb, unpack
 from .._db.queue_settings import QueueOptions
 from .._db.value_check import to_jsonb
 from .._db.values import Key, to_sql_param
 from .._job import middleware as _middleware
+from .._job.backoff import check_backoff
 from .._job.middleware import NewJob
 from .._job.run import DEFAULT_PRIORITY
-from .._text import Interval
+from .._literals import AfterDead
 from ..errors import ResultDropped
 from . import _stored
+from ._task import Task, TaskResult, call_arguments, import_task, job_options
 
 QUEUE_DEFAULTS = {"max_attempts": 1}  # Django tasks aren't retried by default
 MIDDLEWARE_OPTIONS = ("around_job", "around_enqueue")
 KEY_OPTIONS = ("on_conflict", "unique_for")
 MAX_KEY_BYTES = 256
+_AFTER_DEAD_VALUES = (None, *get_args(AfterDead))
 
 # The limits of the tasks that this process has defined, by their paths.
 task_limits: dict[str, dict[str, Any]] = {}
-
-
-@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class Task(base.Task):
-    """A Django task with jobq's extra options, which you pass to `@task`."""
-
-    max_attempts: int | None = None
-    """The maximum number of attempts, including the first. Defaults to the queue's setting."""
-    timeout: Interval | None = None
-    """The time limit for each attempt, such as `"10 min"`.
-
-    Only a worker with `--processes` can interrupt the task. Otherwise the attempt fails, but the
-    task keeps running.
-    """
-    group_key: Callable[..., Key | None] | None = None
-    """Computes a FIFO group key from the task's arguments. Tasks with the same key run in order."""
-    unique_key: Callable[..., Key | None] | None = None
-    """Computes a deduplication key from the task's arguments.
-
-    The key is stored as `module_path:key`, so each task has its own keys. The task must also set
-    `on_conflict` or `unique_for`.
-    """
-    on_conflict: Literal["keep", "replace", "error"] | None = None
-    """What `enqueue` does while the task is waiting or running with the same unique key.
-
-    - `"keep"` returns that task's result object. It may run without seeing your transaction.
-    - `"replace"` makes sure that the task runs after your commit, with the new arguments.
-      Transactions that enqueue the same key wait for each other.
-    - `"error"` fails with SQLSTATE 42710.
-    """
-    unique_for: Interval | None = None
-    """How long the unique key stays reserved after `enqueue`, even if the task finishes sooner."""
-    atomic: bool = False
-    """Whether the task's writes commit together with its completion, so that they happen exactly
-    once.
-
-    After a deadlock or serialization failure, it immediately runs again, up to three times. Only
-    writes to the backend's database are covered. If that is not `"default"`, the backend needs the
-    `holds_task_data` option.
-    """
-
-
-class TaskResult(base.TaskResult):
-    """Django's `TaskResult`, whose `return_value` raises `ResultDropped` if it was not stored."""
-
-    __slots__ = ()
-
-    @property
-    def return_value(self) -> Any:
-        """The task's return value."""
-        # The error stands in for the value, so that refresh() copies it too.
-        if isinstance(value := super().return_value, ResultDropped):
-            raise ResultDropped(value.job_id, value.reason)
-        return value
-
-
-def import_task(path: str | None) -> base.Task:
-    """Imports a task. Raises ImportError, or SuspiciousOperation if the object isn't a task."""
-    task = import_string(path or "")
-    if not isinstance(task, base.Task):
-        raise SuspiciousOperation(f"{path} is not a task")
-    return task
+# The backends of those that have a unique key, but don't say what happens to a duplicate.
+_incomplete_keys: dict[str, str] = {}
 
 
 def _unique_key(path: str, key: Key) -> str:
@@ -137,6 +80,9 @@ class Backend(BaseTaskBackend):
     - `reuse_threads`: set it to `True` to reuse the worker's threads and honor `CONN_MAX_AGE`, as a
       WSGI server does. Thread-locals and connection state then outlive a task.
     - `around_job` and `around_enqueue`: lists of dotted paths to middleware.
+    - `schedules`: a dict of periodic tasks by name, which `migrate` applies. Each is a dict with
+      `task` (a dotted path) and `cron`, and optionally `args`, `kwargs`, `timezone` (by default
+      `TIME_ZONE`), `missed`, `overlap`, `jitter` and `enabled`.
     - Any setting of `jobq.create_queue`. New queues default to `max_attempts=1`.
     """
 
@@ -153,6 +99,7 @@ class Backend(BaseTaskBackend):
         holds_task_data = self.queue_options.pop("holds_task_data", False)
         self.task_database = self.database if holds_task_data is True else DEFAULT_DB_ALIAS
         self.reuse_threads = self.queue_options.pop("reuse_threads", False)
+        self.schedules = self.queue_options.pop("schedules", {})
         self._middleware = {
             option: self.queue_options.pop(option, []) for option in MIDDLEWARE_OPTIONS
         }
@@ -197,8 +144,17 @@ class Backend(BaseTaskBackend):
         limits = {name: getattr(task, name, None) for name in ("max_attempts", "timeout")}
         if not isinstance(limits["max_attempts"], int | None):
             raise InvalidTask("max_attempts must be an integer.")
-        if not isinstance(limits["timeout"], str | datetime.timedelta | None):
-            raise InvalidTask("timeout must be an interval such as '5 min', or a timedelta.")
+        for name in ("timeout", "expires_in"):
+            if not isinstance(getattr(task, name, None), str | datetime.timedelta | None):
+                raise InvalidTask(f"{name} must be an interval such as '5 min', or a timedelta.")
+        if getattr(task, "after_dead", None) not in _AFTER_DEAD_VALUES:
+            raise InvalidTask("after_dead must be 'wait', 'cancel' or 'run'.")
+        try:
+            check_backoff(task.module_path, getattr(task, "backoff", None))
+        except TypeError as error:
+            raise InvalidTask(str(error)) from None
+        if getattr(task, "unique_key", None) and not (task.on_conflict or task.unique_for):
+            _incomplete_keys.setdefault(task.module_path, self.alias)
         if any(limits.values()):
             task_limits.setdefault(task.module_path, limits)
 
@@ -226,21 +182,17 @@ class Backend(BaseTaskBackend):
         # Keep these times in the headers, because a job's run_at is cleared when it starts.
         times = {"enqueued_at": now, "run_after": task.run_after}
         headers = {"django": {name: at.isoformat() for name, at in times.items() if at}}
-        options: dict[str, Any] = {
-            "name": task.module_path,
-            "priority": DEFAULT_PRIORITY - int(task.priority),
-            "run_at": task.run_after,
-            "max_attempts": getattr(task, "max_attempts", None),
-            "timeout": getattr(task, "timeout", None),
-        }
-        for name in ("group_key", "unique_key"):
-            if key := getattr(task, name, None):
-                options[name] = key(*args, **kwargs)
+        options = job_options(task, args, kwargs)
+        options |= {"name": task.module_path, "run_at": task.run_after}
+        if getattr(task, "after", None):
+            options |= {"after": task.after, "after_dead": task.after_dead}
+        if unique_key := getattr(task, "unique_key", None):
+            options["unique_key"] = unique_key(*args, **kwargs)
         if options.get("unique_key") is not None:
             options["unique_key"] = _unique_key(task.module_path, options["unique_key"])
             options |= {name: getattr(task, name) for name in KEY_OPTIONS}
             check_derived_key(task.module_path, options)
-        job_id = self._send(task, payload, headers, options)
+        job_id = self.send("enqueue", task, payload, headers, options)
         object.__setattr__(result, "id", str(job_id))
         # With a unique key, the ID may be an existing job's. An outbox returns a negative number.
         if options.get("unique_key") is not None and job_id > 0:
@@ -250,18 +202,22 @@ class Backend(BaseTaskBackend):
         signals.task_enqueued.send(type(self), task_result=result)
         return result
 
-    def _send(self, task: Task, payload: str, headers: Any, options: dict[str, Any]) -> Any:
-        """Enqueues the job inside any middleware, and returns its ID."""
+    def send(
+        self, function: str, task: Task, payload: str, headers: Any, options: dict[str, Any]
+    ) -> Any:
+        """Internal: calls `enqueue` or `schedule` inside any middleware. Returns a new job's ID."""
         queue, defaults = task.queue_name, self.new_queue_options
+        scheduled = function == "schedule"
+        read = len if scheduled else parse_job_id
 
-        def send(text: str, headers: Any) -> Any:
-            plan = send_jobs("enqueue", queue, defaults, [text], [headers], options, parse_job_id)
-            return drivers.run_plan(connections[self.database], plan)
+        def send(text: str, headers: Any) -> int:
+            plan = send_jobs(function, queue, defaults, [text], [headers], options, read)
+            return guarded_enqueue.run_plan(connections[self.database], plan)
 
         chain = _middleware.build_chain(self.middleware("around_enqueue"))
         if not chain:
             return send(payload, headers)
-        job = NewJob(task.module_path, queue, json.loads(payload), headers)
+        job = NewJob(task.module_path, queue, json.loads(payload), headers, scheduled)
         with _middleware.run_enqueue_middleware(chain, [job]):
             return send(to_jsonb(job.payload, "payload"), job.headers)
 
@@ -299,8 +255,7 @@ class Backend(BaseTaskBackend):
 
     def to_task_result(self, job: JobInfo, payload: Any) -> TaskResult:
         """Internal: converts a job to a `TaskResult`. Raises the same errors as `import_task`."""
-        call = unpack(payload)
-        call = call if isinstance(call, dict) else {}
+        args, kwargs = call_arguments(payload) or ([], {})
         times = (job.headers or {}).get("django", {})
         priority = DEFAULT_PRIORITY - (DEFAULT_PRIORITY if job.priority is None else job.priority)
         attempts = [(failure.worker, failure.started_at) for failure in job.failures]
@@ -328,8 +283,8 @@ class Backend(BaseTaskBackend):
             started_at=_to_datetime(attempts[0][1]) if attempts else None,
             finished_at=_to_datetime(job.finished_at),
             last_attempted_at=_to_datetime(attempts[-1][1]) if attempts else None,
-            args=call.get("args", []),
-            kwargs=call.get("kwargs", {}),
+            args=args,
+            kwargs=kwargs,
             backend=self.alias,
             errors=[_stored.task_error(text) for text in errors],
             worker_ids=[worker or "" for worker, _ in attempts],
@@ -351,7 +306,8 @@ class Backend(BaseTaskBackend):
             message = f"{name} requires DATABASES[{self.database!r}] to be a PostgreSQL database."
             yield checks.Error(message, id="jobq.E002")
         known = QueueOptions.__annotations__.keys() - {"on_conflict"}
-        backend_options = ["database", "holds_task_data", "reuse_threads", *MIDDLEWARE_OPTIONS]
+        backend_options = ["database", "holds_task_data", "reuse_threads", "schedules"]
+        backend_options += MIDDLEWARE_OPTIONS
         for option in self.queue_options.keys() - known:
             hint = option_hint(option, [*backend_options, *sorted(known)])
             yield checks.Error(
@@ -364,6 +320,16 @@ class Backend(BaseTaskBackend):
                 yield checks.Error(str(error), id="jobq.E004")
         if not isinstance(self.reuse_threads, bool):
             yield checks.Error(f"reuse_threads in {name} must be True or False.", id="jobq.E005")
+        if urls := getattr(settings, "ROOT_URLCONF", None):
+            importlib.import_module(urls)  # defines the views' tasks, if no other check has yet
+        for path in [path for path, alias in _incomplete_keys.items() if alias == self.alias]:
+            yield checks.Warning(
+                f"{path} has a unique_key, but neither on_conflict nor unique_for, so enqueueing it"
+                " with a key fails.",
+                hint="Set on_conflict to 'keep' to drop a duplicate, or to 'replace' to make sure"
+                " that the task runs after your commit.",
+                id="jobq.W001",
+            )
 
 
 def backends_for_database(database: str) -> list[Backend]:

@@ -15,7 +15,7 @@ from typing import Any
 
 from asgiref.sync import async_to_sync
 from django.db import connections, transaction
-from django.tasks import TaskContext, signals
+from django.tasks import signals
 
 # This is undocumented, but it is the only way to tell which values a task result accepts.
 from django.utils.json import normalize_json
@@ -36,7 +36,8 @@ from .._worker.job_result import drop_result
 from .._worker.results import MAX_UNHANDLED_NAMES
 from ..errors import Discard, Snooze, raise_if_outcome, unwrap_exception_group
 from . import _stored
-from ._backend import Backend, import_task, task_limits
+from ._backend import Backend, task_limits
+from ._task import WRONG_PAYLOAD, TaskContext, call_arguments, import_task
 
 # Copied for each attempt, to avoid the signature inspection in Definition's constructor.
 _DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
@@ -136,6 +137,41 @@ def _require_job(lookup: JobLookup) -> JobInfo:
     return job
 
 
+def _active_job(job: Job, run: JobRun) -> tuple[JobInfo, float]:
+    """Describes a running job, and returns the monotonic time of its `started_at`.
+
+    The claim lacks only the earlier attempts, so a first attempt needs no lookup.
+    """
+    if not run.is_first:
+        lookup = run.prefetched_lookup or run.look_up()
+        return _require_job(lookup), lookup.queued_at
+    info = JobInfo(
+        id=run.id,
+        queue=run.queue,
+        name=run.name,
+        state="active",
+        payload=None,
+        headers=dict(run.headers),
+        priority=run.priority,
+        group_key=run.group_key,
+        unique_key=None,
+        round=run.round,
+        attempt=run.attempt,
+        max_attempts=run.max_attempts,
+        worker=run.worker_name,
+        progress=None,
+        result=None,
+        last_error=None,
+        error_kind=None,
+        failures=[],
+        enqueued_at=job.enqueued_at,
+        run_at=None,
+        started_at=datetime.datetime.now(datetime.UTC),
+        finished_at=None,
+    )
+    return info, time.monotonic()
+
+
 class _TaskAttempt:
     """A single attempt to run a task."""
 
@@ -157,6 +193,7 @@ class _TaskAttempt:
         definition.queue, definition.name = self._run.queue, self._task.module_path
         if getattr(self._task, "atomic", False):
             definition.tx = functools.partial(transaction.atomic, self._backend.database)
+        definition.backoff = getattr(self._task, "backoff", None)
         definition.on_finished = self.on_finished
         definition.format_error = self._format_error
         return definition
@@ -175,11 +212,13 @@ class _TaskAttempt:
     def _call(self, payload: Any, job: Job) -> Any:
         self._run.task_error = None  # reset, since atomic tasks are rerun after a conflict
         try:
-            lookup = self._run.prefetched_lookup or self._run.look_up()
-            active = _require_job(lookup)
+            active, as_of = _active_job(job, self._run)
             result = self._backend.to_task_result(active, self._run.payload)
             signals.task_started.send(type(self._backend), task_result=result)
-            context = [TaskContext(task_result=result)] if self._task.takes_context else []
+            if not (result.args or result.kwargs) and call_arguments(self._run.payload) is None:
+                raise Discard(WRONG_PAYLOAD)
+            takes_context = self._task.takes_context
+            context = [TaskContext(task_result=result, _job=job)] if takes_context else []
             value = _with_connection_cleanup(self._task).call(
                 *context, *result.args, **result.kwargs
             )
@@ -191,11 +230,8 @@ class _TaskAttempt:
             self._run.task_error = error
             raise
         if active.started_at is not None:
-            # Derive finished_at from the server's clock, so that skew can't put it before
-            # started_at.
-            now = active.started_at + datetime.timedelta(
-                seconds=time.monotonic() - lookup.queued_at
-            )
+            # Use started_at's clock, so that skew can't put finished_at before it.
+            now = active.started_at + datetime.timedelta(seconds=time.monotonic() - as_of)
             self._completed_job = with_checked_result(
                 dataclasses.replace(active, state="completed", result=packed, finished_at=now)
             )

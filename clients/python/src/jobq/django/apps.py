@@ -1,15 +1,19 @@
-"""The app config, which creates queues after `migrate` and empties them after `flush` in tests."""
+"""The app config, which sets up queues and schedules in `migrate`, and resets them in tests."""
 
 from typing import Any
 
 from django.apps import AppConfig
 from django.conf import settings
+from django.core import checks, mail
+from django.core.management import CommandError
 from django.db import DatabaseError, connections, transaction
+from django.db.backends.base.creation import TEST_DATABASE_PREFIX
 from django.db.models.signals import post_migrate
 
 from .._client.queues import create_queue
 from .._db import drivers
 from .._db.queue_settings import ensure_queue
+from . import _schedules
 from ._backend import Backend, backends_for_database
 
 
@@ -20,6 +24,7 @@ class JobqConfig(AppConfig):
 
     def ready(self) -> None:
         post_migrate.connect(_after_migrate, sender=self)
+        checks.register(_schedules.check)
 
 
 def _query_bool(connection: Any, condition: str) -> bool:
@@ -70,14 +75,38 @@ def _after_migrate(using: str, **details: Any) -> None:
     modules = settings.MIGRATION_MODULES
     if "jobq" in modules and modules["jobq"] is None:
         create_extension(connection)
-    if not backends or not has_extension(connection):
+    if not backends:
+        return
+    if not has_extension(connection):
+        _check_outbox(connection, backends)
         return
     # flush also sends post_migrate, but without a plan. Only flush may delete jobs.
     if "plan" in details:
         for backend in backends:
             _create_queues(connection, backend)
+        if not _is_test_database(connection):
+            _schedules.apply(connection, backends)
     elif _query_bool(connection, "current_setting('jobq.test')::boolean"):
         reset(connection)
+
+
+def _is_test_database(connection: Any) -> bool:
+    """Whether a test runner has created the database.
+
+    Its name alone could be a staging database's, and `jobq.test` is on for development, too.
+    """
+    name, test_name = connection.settings_dict["NAME"], connection.settings_dict["TEST"]["NAME"]
+    is_testing = hasattr(mail, "outbox")  # set by Django's setup_test_environment()
+    return is_testing and (name == test_name or name.startswith(TEST_DATABASE_PREFIX))
+
+
+def _check_outbox(connection: Any, backends: list[Backend]) -> None:
+    for backend in backends:
+        if backend.schedules and _has_function(connection, "enqueue_many"):
+            raise CommandError(
+                f"TASKS[{backend.alias!r}] has schedules, but its database only has an outbox. Move"
+                " them to the backend whose 'database' option is the jobq server."
+            )
 
 
 def _create_queues(connection: Any, backend: Backend) -> None:

@@ -35,7 +35,7 @@ JOB_FIELDS = (
     *("id", "token", "name", "queue", "payload", "attempt", "max_attempts"),
     *("group_key", "steps", "timeout_ms", "has_predecessor", "priority", "enqueued_at"),
     *("flags", "stuck_after", "attempts_used", "attempt_limit", "payload_text"),
-    *("round", "unreached_wait"),
+    *("round", "unreached_wait", "worker_name"),
     "deadline",  # all processes share the monotonic clock
 )
 
