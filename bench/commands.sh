@@ -59,7 +59,7 @@ summary()
 }
 
 jobq_tmp
-JOBQ_PRELOAD=jobq,pg_cron jobq_start listen_addresses=localhost port="${PORT:-5432}"
+JOBQ_PRELOAD=jobq,pg_cron jobq_start listen_addresses=localhost
 sql >/dev/null <<'SQL'
 CREATE EXTENSION jobq;
 CREATE EXTENSION pg_cron;

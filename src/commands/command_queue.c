@@ -106,8 +106,8 @@ command_queue_is_mine(QueueInfo *queue, QueueCommands kind)
 }
 
 /*
- * Return the names of the unused queues whose hour is up at "now", oldest first, as texts. Lowers
- * *next to the time when the next one's is.
+ * Return the names of the unused queues that are due to be dropped at "now", oldest first, as
+ * texts. Lowers *next to the time when the next queue is due.
  */
 List *
 command_queue_list_unused(TimestampTz now, TimestampTz *next)

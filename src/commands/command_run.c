@@ -28,7 +28,7 @@
 #include "commands/command_text.h"
 
 static bool has_committed = false; /* may the command have had a lasting effect? */
-static bool part_is_local = false; /* can the current part have one only by writing here? */
+static bool part_is_local = false; /* the current part counts only if it has written */
 
 /* A transaction without an ID can still have written, for example to a foreign table. */
 static void

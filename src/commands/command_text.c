@@ -132,7 +132,7 @@ has_parameter(const char *sql)
 	return found;
 }
 
-/* Does a valid command read its payload? In PREPARE and CREATE FUNCTION, $1 is not that. */
+/* Does a valid command read its payload? In PREPARE and CREATE FUNCTION, $1 is their own. */
 bool
 command_uses_payload(const char *sql)
 {

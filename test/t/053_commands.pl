@@ -202,6 +202,9 @@ subtest evidence => sub {
 	is($kinds[0], $kinds[1], 'kinds ignore numbers');
 	isnt($kinds[0], $kinds[2], 'but differ by message');
 	like($kinds[2], qr/^SQL command failed \(SQLSTATE P0001\) #\w{8}$/, 'without showing it');
+	outcome_of($me, "DO \$\$BEGIN RAISE '$_'; END\$\$") for qw(one two three);
+	is(sql(q{SELECT fix IS NULL FROM jobq.problems() WHERE message ~ 'various errors'}),
+		't', 'problems() offers no bulk retry of unrelated commands');
 	like(
 		outcome_of($me, 'SELECT; DO $$BEGIN COMMIT; END$$'),
 		qr/HINT: .*put COMMIT/,
