@@ -734,7 +734,8 @@ def job(
     In a transactional handler, returning commits the transaction and raising rolls it back. Never
     commit or roll back yourself. With psycopg and Django, `commit()` raises an error. Otherwise,
     and after a raw `COMMIT` or `ROLLBACK`, the job is marked dead, because a retry could repeat its
-    writes. Waiting for a signal or a child job's result also marks it dead.
+    writes. The exception is SQLAlchemy's `rollback()`, if you then raise. Waiting for a signal or a
+    child job's result also marks the job dead.
 
     Args:
         queue: The queue that the handler serves. The first enqueue creates it, if your role may

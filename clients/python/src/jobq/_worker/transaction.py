@@ -12,7 +12,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
-from .._db import drivers
+from .._db import drivers, sqlalchemy_state
 from .._db.connection import Rows
 from .._db.drivers import QueryPlan
 from .._job.actions import WAIT_ACTIONS, Action, build_statement
@@ -29,6 +29,7 @@ MAX_HAND_OVER = 0.5
 # back. SET takes no snapshot, so the handler can still choose its isolation level.
 _SET_MARKER_SQL = "SET LOCAL jobq_worker.tx = 'on'"
 _HAS_MARKER = "current_setting('jobq_worker.tx', true) = 'on'"
+_FIND_MARKER_SQL = f"SELECT 1 WHERE {_HAS_MARKER}"
 _ENDED_MESSAGE = (
     "a transactional handler must not commit or roll back its transaction. The job is not retried,"
     " because that could repeat its writes"
@@ -64,6 +65,8 @@ class JobTransaction:
         self._run = run
         self._db: Any = None
         self._handler_running = False
+        self._handler_failed = False
+        self._watch: sqlalchemy_state.RollbackWatch | None = None
         # The updates written in this transaction, to resend on rollback.
         self._updates: list[tuple[Any, ...]] = []
         # Steps can finish concurrently, in tasks or in threads.
@@ -76,7 +79,10 @@ class JobTransaction:
         return self._send(self._begin_plan(), hand_over=False, is_last=False)
 
     def check_still_open(self) -> Any:
-        """After a failure, raises Discard if the handler has ended the transaction."""
+        """After a failure, raises Discard if the handler has ended the transaction.
+
+        A handler may roll back through SQLAlchemy and then raise, since nothing has committed.
+        """
         return self._send(self._check_plan(), hand_over=False, is_last=False)
 
     @contextlib.contextmanager
@@ -90,11 +96,14 @@ class JobTransaction:
         run.final_failures = run.used_checkpoints = None  # these may have been rolled back
         run.is_continuing = False
         run.set_finishing_in_tx(False)
+        if (db := sqlalchemy_state.unwrap(self._db)) is not None:
+            self._watch = sqlalchemy_state.RollbackWatch(db, _FIND_MARKER_SQL)
         self._handler_running = True
         try:
             yield
         except BaseException as error:
             if not (run.state == "suspending" and _is_interruption(error)):
+                self._handler_failed = True
                 raise
         else:
             if run.state == "suspending":
@@ -107,6 +116,8 @@ class JobTransaction:
                 self.outcome = "suspended" if run.outcome == "suspended" else "cancelled"
             self._handler_running = False
             run.steps = steps  # a retry must rerun the steps that were rolled back
+            if self._watch is not None:
+                self._watch.close()
 
     def call(self, action: Action, *values: str | None) -> PendingResponse:
         """Like `JobWriter.call`, but runs the operation in the handler's transaction."""
@@ -140,8 +151,13 @@ class JobTransaction:
         return []
 
     def _check_plan(self) -> QueryPlan[Rows]:
+        if self._watch is not None:
+            if self._watch.has_begun_again:
+                raise Discard(_ENDED_MESSAGE)
+            if self._watch.is_rolled_back and self._handler_failed:
+                return []
         try:
-            if drivers.in_transaction(self._db) and (yield f"SELECT 1 WHERE {_HAS_MARKER}", ()):
+            if drivers.in_transaction(self._db) and (yield _FIND_MARKER_SQL, ()):
                 return []
         except Exception:  # the connection is broken or the transaction is aborted
             return []
