@@ -134,6 +134,22 @@ def test_wait_job_returns_its_connection_between_polls(kind, through, send, db, 
     asyncio.run(main())
 
 
+def test_wait_job_works_on_an_async_session_without_a_bind(send, db, between_polls, monkeypatch):
+    async def main():
+        async with opened("async psycopg") as engine:
+
+            class Routing(orm.Session):
+                def get_bind(self, *args, **kwargs):
+                    return engine.sync_engine
+
+            session = async_sessionmaker(sync_session_class=Routing)()
+            monkeypatch.delattr(type(session), "bind", raising=False)  # as in SQLAlchemy 2.0
+            seen = await between_polls(session, send.enqueue(db, 1), engine.pool.checkedout)
+            assert seen == [0, 0]
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize(
     "connect", [psycopg.connect, psycopg.AsyncConnection.connect, psycopg2.connect]
 )

@@ -13,7 +13,7 @@ import psycopg
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from . import drivers
+from . import drivers, sqlalchemy_state
 from .drivers import QueryPlan, Rows
 
 
@@ -23,13 +23,11 @@ def run_plan[T](db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
 
 
 def _is_idle_sqlalchemy(db: Any) -> bool:
-    if hasattr(db, "get_bind"):
-        session = db() if hasattr(db, "session_factory") else db  # unwrap a scoped session
-        # A session can be bound to a connection that has its own transaction.
-        bind = session.bind
-        is_joined = hasattr(bind, "in_transaction") and bind.in_transaction()
-        return not (session.in_transaction() or is_joined)
-    return hasattr(db, "exec_driver_sql") and not db.in_transaction()
+    if (db := sqlalchemy_state.unwrap(db)) is None or db.in_transaction():
+        return False
+    # A session can be bound to a connection that has its own transaction.
+    bind: Any = getattr(db, "bind", None)
+    return not (hasattr(bind, "in_transaction") and bind.in_transaction())
 
 
 def _would_begin(db: Any) -> bool:
