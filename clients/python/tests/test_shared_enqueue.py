@@ -179,6 +179,7 @@ class Cursor(psycopg.AsyncCursor): ...
         {"kwargs": {"cursor_factory": Cursor}},
         {"min_size": 1},
         {"max_waiting": 100},
+        {"close_returns": True},
     ],
 )
 @in_loop

@@ -47,10 +47,19 @@ _lanes: dict[_LaneKey, _Lane] = {}  # only those that have a sender
 
 def run_plan[T](db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
     """Like `drivers.run_plan`, but an enqueue may share its statement with other calls."""
-    # One connection keeps its statements in order, and max_waiting has to count every caller.
-    if is_plain_async_pool(db) and db.max_size > 1 and not db.max_waiting:
+    if _can_share(db):
         return drivers.run_plan_async(db, plan, _fetch)
     return drivers.run_plan(db, plan)
+
+
+def _can_share(db: Any) -> bool:
+    return (
+        is_plain_async_pool(db)
+        and db.max_size > 1  # one connection keeps its statements in order
+        and not db.max_waiting  # this has to count every caller
+        # A sender must be able to close its connection. This is new in psycopg_pool 3.3.
+        and not getattr(db, "close_returns", False)
+    )
 
 
 def _fetch(pool: Any, sql: str, values: Sequence[Any]) -> Awaitable[Rows]:
