@@ -281,6 +281,20 @@ def test_retry_fails_a_task_only_if_its_group_must_wait_for_it(start, setting):
     kill(worker)
 
 
+@pytest.mark.versions
+def test_chord_keeps_polling_if_its_callback_has_a_group():
+    callback = tasks.total.s().set(headers={"jobq_group": "chord"})
+    result = chord([tasks.add.s(1, 2), tasks.add.s(3, 4).set(countdown=3600)])(callback)
+    polls = """SELECT state, group_key FROM jobq.jobs WHERE name = 'celery.chord_unlock'
+        AND strpos(payload::text, %s) > 0 AND state IN ('completed', 'dead')"""
+    assert set(until(lambda: sql(polls, result.id))) == {("completed", None)}
+    [(delayed,)] = jobs(result.parent[1], "job_id")
+    sql("SELECT jobq.cancel(%s)", delayed)
+    tasks.add.apply_async([3, 4], task_id=result.parent[1].id)
+    assert value(result) == 10
+    assert jobs(result, "group_key") == [("chord",)]
+
+
 def test_group_without_acks_late_warns_once(start, tmp_path):
     worker = worker_of(start, "early", "-P", "solo", "--logfile", tmp_path / "log")
     sent = [tasks.early.apply_async(queue="early", headers={"jobq_group": "a"}) for _ in range(2)]

@@ -83,9 +83,14 @@ def _key_prefix(task_id: object) -> str:
     return f"celery:{hashlib.sha256(str(task_id).encode()).hexdigest()[:32]}:"
 
 
+def _group_key(headers: Mapping[str, Any]) -> Any:
+    """Returns the task's group. The task that polls for a chord only copies its callback's."""
+    return None if headers["task"] == "celery.chord_unlock" else headers.get(GROUP_HEADER)
+
+
 def _is_retry_in_group(headers: Mapping[str, Any]) -> bool:
     """Whether the running task is calling retry() while its group waits for it."""
-    if headers.get(GROUP_HEADER) is None or not headers.get("retries") or not current_task:
+    if _group_key(headers) is None or not headers.get("retries") or not current_task:
         return False
     return bool(current_task.acks_late and current_task.request.id == headers.get("id"))
 
@@ -105,7 +110,7 @@ def enqueue_task(
         "name": headers["task"],
         "priority": priority,
         "run_at": _parse_eta(headers),
-        "group_key": headers.get(GROUP_HEADER),
+        "group_key": _group_key(headers),
     }
     if options["run_at"] is not None:
         # Celery doesn't deduplicate by task ID, so add a random suffix to avoid key conflicts.
