@@ -9,6 +9,7 @@ import (
 	"database/sql/driver"
 	"encoding/json"
 	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"reflect"
@@ -127,13 +128,34 @@ func Decode(root string, text []byte, target any, keep func(error) bool) error {
 		*result = driver.RowsAffected(summary.RowsAffected)
 		return err
 	}
-	if err := json.Unmarshal(text, target); err != nil {
+	if err := jsonv2.Unmarshal(text, target, optionsFor(target)); err != nil {
 		return withoutContents(err, keep)
 	}
 	if hasLongNumber(text) {
 		return CheckIntegers(root, text, target)
 	}
 	return nil
+}
+
+// untypedOptions enable the fast path for values of type any, which can't merge duplicate names.
+var untypedOptions = jsonv2.JoinOptions(
+	json.DefaultOptionsV1(), jsontext.AllowDuplicateNames(false))
+
+// optionsFor returns options that decode jsonb into target as json.Unmarshal does. jsonb has no
+// duplicate names, but two names can match one struct field, or be the same integer key.
+func optionsFor(target any) json.Options {
+	if v := reflect.ValueOf(target); v.Kind() == reflect.Pointer && v.NumMethod() == 0 {
+		if v = v.Elem(); v.IsValid() && isUntyped(v.Type()) && v.IsZero() {
+			return untypedOptions
+		}
+	}
+	return json.DefaultOptionsV1()
+}
+
+// isUntyped reports whether t is any, map[string]any or []any, under whatever name.
+func isUntyped(t reflect.Type) bool {
+	return reflect.TypeFor[map[string]any]().ConvertibleTo(t) ||
+		reflect.TypeFor[[]any]().ConvertibleTo(t)
 }
 
 // CheckIntegers returns an error if decoding text into target has rounded an integer.

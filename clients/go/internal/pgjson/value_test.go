@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"encoding/json/jsontext"
 	jsonv2 "encoding/json/v2"
+	"reflect"
 	"strings"
 	"syscall"
 	"testing"
@@ -126,6 +127,63 @@ func TestErrorsOmitTheValue(t *testing.T) {
 		if err == nil || strings.Contains(errtext.Format(err), "4242") {
 			t.Errorf("error = %v, want one without the value", err)
 		}
+	}
+}
+
+type (
+	namedMap    map[string]any
+	mapAsStruct map[string]any
+)
+
+func (m *mapAsStruct) UnmarshalJSONFrom(in *jsontext.Decoder) error {
+	var fields struct{ ID int }
+	err := jsonv2.UnmarshalDecode(in, &fields)
+	*m = mapAsStruct{"id": fields.ID}
+	return err
+}
+
+func TestDecodeAgreesWithUnmarshal(t *testing.T) {
+	type record struct{ ID int }
+	texts := []string{
+		`{"ID": 1, "id": 2}`, `{"1": {}, "01": []}`, `{"a": [null, true, 1.5, "\né", {"b": {}}]}`,
+		`[1, {"a": 2}]`, `[]`, `null`, `"text"`, `7`, "[\"\xff\"]",
+		`{"a": [1e999, 2], "b": 3}`, `{"a"`,
+	}
+	for _, newTarget := range []func() any{
+		func() any { return new(any) },
+		func() any { return new(map[string]any) },
+		func() any { return new([]any) },
+		func() any { return new(namedMap) },
+		func() any { return new(mapAsStruct) },
+		func() any { return new(record) },
+		func() any { return new(map[int]any) },
+		func() any { return new(any(new(record))) },
+		func() any { return &[]any{new(record)} },
+		func() any { return &map[string]any{"a": 1, "kept": 2} },
+		func() any { return (*any)(nil) },
+		func() any { return nil },
+	} {
+		for _, text := range texts {
+			got, want := newTarget(), newTarget()
+			err := Decode("value", []byte(text), got, keepNone)
+			wantErr := json.Unmarshal([]byte(text), want)
+			if wantErr != nil {
+				wantErr = withoutContents(wantErr, keepNone)
+			}
+			if !reflect.DeepEqual(got, want) || !reflect.DeepEqual(err, wantErr) {
+				t.Errorf("Decode(%s) into %T = %v, %v, want %v, %v",
+					text, got, got, err, want, wantErr)
+			}
+		}
+	}
+}
+
+func TestUntypedValuesAreDecodedWithoutReflection(t *testing.T) {
+	text := []byte(`{"rows": [` + strings.Repeat(`{"id": 1.5, "tags": ["a", "b"]}, `, 99) + `1]}`)
+	got := testing.AllocsPerRun(5, func() { _ = Decode("value", text, new(namedMap), keepNone) })
+	slow := testing.AllocsPerRun(5, func() { _ = json.Unmarshal(text, new(namedMap)) })
+	if got > 0.9*slow {
+		t.Errorf("Decode() made %v allocations, and json.Unmarshal %v", got, slow)
 	}
 }
 
