@@ -110,6 +110,7 @@ if [ -e "$PEERS_DIR/toxiproxy.done" ]; then
 	PROXY_PID=$!
 fi
 
+mkdir -p "$(dirname "$results")"
 if [ "$mode" = new ]; then
 	: >"$PEERS_DIR/last-errors.log"
 	[ ! -e "$results" ] || mv --backup=numbered "$results" "$results.old"
