@@ -96,11 +96,11 @@ func (withRiver) work(ctx context.Context, variant string, run func(Payload)) er
 	if err != nil {
 		return err
 	}
-	return runRiver(ctx, pool, variant, &compareWorker{run: run})
+	return runRiver[compareArgs](ctx, pool, variant, &compareWorker{run: run})
 }
 
-func runRiver(ctx context.Context, pool *pgxpool.Pool, variant string,
-	worker river.Worker[compareArgs]) error {
+func runRiver[T river.JobArgs](ctx context.Context, pool *pgxpool.Pool, variant string,
+	worker river.Worker[T]) error {
 	workers := river.NewWorkers()
 	river.AddWorker(workers, worker)
 	s := riverVariants[variant]

@@ -19,6 +19,17 @@ var (
 	slots, _ = strconv.Atoi(os.Getenv("PEERS_SLOTS")) // not set for no-op jobs
 )
 
+// report is the payload of the "payload" workload. See large_payload in workloads.py.
+type report struct {
+	N    float64 `json:"n"`
+	Rows []struct {
+		ID    int      `json:"id"`
+		Name  string   `json:"name"`
+		Token string   `json:"token"`
+		Tags  []string `json:"tags"`
+	} `json:"rows"`
+}
+
 // handlerPool returns a pool with a connection for each slot.
 func handlerPool(ctx context.Context) *pgxpool.Pool {
 	pool, err := pgxpool.New(ctx, fmt.Sprint(os.Getenv("PEERS_URL"), "?pool_max_conns=", slots))

@@ -65,9 +65,16 @@ func (jobqWorkloads) work(ctx context.Context, _ string, count func(Payload)) er
 		queues["children"] = slots
 	}
 	worker := jobq.NewWorker(os.Getenv("PEERS_URL"), queues)
-	if workload == "transaction" {
+	switch workload {
+	case "transaction":
 		jobq.HandleTx(worker, compare, pool, transactional)
-	} else {
+	case "payload":
+		typed := jobq.Define[report]("compare", "q")
+		jobq.Handle(worker, typed, func(_ context.Context, data report, _ *jobq.Job) (any, error) {
+			count(Payload{"n": data.N})
+			return nil, nil
+		})
+	default:
 		jobq.Handle(worker, compare, plain)
 	}
 	if workload == "children" {

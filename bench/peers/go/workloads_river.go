@@ -13,6 +13,8 @@ type riverWorkloads struct{ withRiver }
 
 func init() { peers["workloads/river"] = riverWorkloads{} }
 
+func (report) Kind() string { return compareArgs{}.Kind() }
+
 func (riverWorkloads) work(ctx context.Context, variant string, count func(Payload)) error {
 	pool := handlerPool(ctx)
 	handler := func(ctx context.Context, job *river.Job[compareArgs]) error {
@@ -32,6 +34,13 @@ func (riverWorkloads) work(ctx context.Context, variant string, count func(Paylo
 	queuePool, err := newPool(ctx)
 	if err != nil {
 		return err
+	}
+	if workload == "payload" {
+		return runRiver(ctx, queuePool, variant,
+			river.WorkFunc(func(_ context.Context, job *river.Job[report]) error {
+				count(Payload{"n": job.Args.N})
+				return nil
+			}))
 	}
 	return runRiver(ctx, queuePool, variant, river.WorkFunc(handler))
 }
