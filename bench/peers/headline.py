@@ -23,6 +23,7 @@ TESTS: dict[str, Callable[[Peer], dict[str, float]]] = {
     "web": lambda peer: workloads.measure(peer, "local", "web", SECONDS),
     "single": single,
     "steps": lambda peer: workloads.measure(peer, "local", "steps", SECONDS),
+    "pooled": lambda peer: workloads.measure(peer, "local", "query", SECONDS),
 }
 
 

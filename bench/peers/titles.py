@@ -33,6 +33,7 @@ HEADLINES = {
     "web": ("Async Python enqueues/s, from 32 concurrent requests", "asyncio", "SAQ on Redis"),
     "single": ("Node.js jobs/s, enqueued one by one by 8 processes", "node", "BullMQ on Redis"),
     "steps": ("Node.js jobs/s, with three workflow steps each", "node", "BullMQ on Redis"),
+    "pooled": ("Django tasks/s, each updating a row via the pool", "django", "Dramatiq on Redis"),
 }
 
 

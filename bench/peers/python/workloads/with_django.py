@@ -1,4 +1,4 @@
-"""A Django task with one query, on the queue that PEERS_QUEUE names.
+"""A Django task that reads a row and updates it, on the queue that PEERS_QUEUE names.
 
 The variant selects how Django manages its connections. The pool is the one that jobq recommends.
 """
@@ -10,11 +10,12 @@ import os
 import django
 from django.conf import settings
 from django.core.management import call_command
-from django.db import close_old_connections, connection, transaction
+from django.db import close_old_connections, connection, models, transaction
 from django.tasks import task
 
 from .common import SLOTS, producer_of
 
+ORDERS = 10_000
 QUEUE = os.environ["PEERS_QUEUE"]
 CONNECTIONS = {
     "persistent": {"CONN_MAX_AGE": 600},
@@ -45,21 +46,36 @@ else:
 django.setup()
 
 
-def query():
-    with connection.cursor() as cursor:
-        cursor.execute("SELECT 1")
+class Order(models.Model):
+    state = models.TextField()
+
+    class Meta:
+        app_label = "shop"
+
+
+def create_orders() -> None:
+    with connection.schema_editor() as editor:
+        editor.create_model(Order)
+        editor.execute(f"INSERT INTO shop_order SELECT generate_series(0, {ORDERS - 1}), 'new'")
+        editor.execute("ANALYZE shop_order")
+
+
+def query(data):
+    order = Order.objects.get(pk=data["n"] % ORDERS)
+    order.state = "paid"
+    order.save(update_fields=["state"])
 
 
 def query_and_clean_up(data):
     """Celery and Dramatiq run plain functions, so this manages connections as a request does."""
     close_old_connections()
-    query()
+    query(data)
     close_old_connections()
 
 
 @task
 def compare(data):
-    query()
+    query(data)
     settings.COUNT_JOB(data)
 
 
@@ -69,11 +85,11 @@ def map_in_transaction(enqueue, jobs):
 
 
 def setup(variant):
-    if QUEUE not in BACKENDS:
-        return CONNECTIONS | broker.setup(variant)
-    call_command("migrate", verbosity=0)
+    create_orders()
+    if QUEUE in BACKENDS:
+        call_command("migrate", verbosity=0)
     connection.close_pool()
-    return CONNECTIONS | OPTIONS
+    return CONNECTIONS | (OPTIONS if QUEUE in BACKENDS else broker.setup(variant))
 
 
 def producer(variant):
