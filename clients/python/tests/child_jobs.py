@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextvars
 import ctypes
 import os
@@ -98,3 +99,20 @@ async def work(what, job):
         pathlib.Path(job.headers["pids"]).write_text(pids)  # noqa: ASYNC240
         ctypes.PyDLL(None).sleep(600)
     return os.getpid()
+
+
+@jobq.job(queue="*")
+async def leaves_program(exit_file, job):
+    """Starts a program that cancellation doesn't stop. Creates the file if it exits normally."""
+    atexit.register(pathlib.Path(exit_file).touch)
+    program = await asyncio.create_subprocess_exec("sleep", "600")
+    job.progress([os.getpid(), program.pid])
+    await program.wait()
+
+
+@jobq.job(queue="*")
+async def cancels_itself(payload, job):
+    job.progress([os.getpid()])
+    with psycopg.connect() as db:
+        jobq.cancel(db, job.id)
+    await job.save_checkpoint(1)

@@ -61,6 +61,33 @@ def test_crash_or_timeout_does_not_affect_other_jobs(db, queue, jobs, tmp_path):
     assert "was killed by signal 9" in jobs.column("last_error")[0]
 
 
+@pytest.mark.parametrize("abort", ["cancel", "lose"])
+def test_child_is_replaced_after_an_async_handler_is_aborted(db, queue, jobs, tmp_path, abort):
+    job_id = child_jobs.leaves_program.enqueue(
+        db, str(tmp_path / "exited"), queue=queue, max_attempts=1
+    )
+    options = {"queues": {queue: None}, "processes": 1, "heartbeat_interval": 0.05}
+    with working(child_jobs, name=queue, **options):
+        (pids,) = until(lambda: jobs.column("progress", "progress IS NOT NULL"))
+        if abort == "cancel":
+            jobq.cancel(db, job_id)
+            assert jobs.states() == ["cancelled"]
+            assert has_ended(pids[0])
+        else:
+            until(lambda: db.execute("SELECT jobq.end_leases(%s)", (queue,)).fetchone()[0])
+        work.enqueue(db, "quick", queue=queue)
+        assert jobs.states()[1] == "completed"
+        until(lambda: all(map(has_ended, pids)))
+    assert (tmp_path / "exited").exists()
+
+
+def test_child_is_replaced_if_only_it_has_seen_the_cancellation(db, queue, jobs):
+    child_jobs.cancels_itself.enqueue(db, None, queue=queue)
+    with working(child_jobs, queues={queue: None}, processes=1, heartbeat_interval=100):
+        assert jobs.states() == ["cancelled"]
+        assert has_ended(jobs.column("progress")[0][0])
+
+
 @pytest.mark.parametrize("processes", [None, 1])
 def test_sys_exit_in_a_subtask_fails_the_job(db, queue, jobs, processes):
     work.enqueue(db, "exit", queue=queue, max_attempts=1)

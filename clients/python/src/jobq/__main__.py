@@ -118,11 +118,17 @@ def run_command(
     try:
         worker.run_until_signal()
     except Stuck:
-        # Python joins executor threads at exit, so a hung handler could block the exit forever.
-        exit_timer = threading.Timer(ABORT_GRACE, os._exit, [1])
-        exit_timer.daemon = True
-        exit_timer.start()
+        _force_exit_soon(1)
         raise
+    if worker.health()["running"]:
+        _force_exit_soon(0)
+
+
+def _force_exit_soon(status: int) -> None:
+    """Python joins executor threads at exit, so a hung handler could block the exit forever."""
+    exit_timer = threading.Timer(ABORT_GRACE, os._exit, [status])
+    exit_timer.daemon = True
+    exit_timer.start()
 
 
 def _import_module(parser: argparse.ArgumentParser, name: str) -> ModuleType:

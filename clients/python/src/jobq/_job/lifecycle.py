@@ -29,6 +29,7 @@ from ..errors import (
     Suspended,
     unwrap_exception_group,
 )
+from . import thread_calls
 from .failures import FailedCall, Failures
 from .final_failures import is_handled
 from .pending_calls import PendingCall, cannot_be_overtaken, find_forgotten
@@ -150,7 +151,7 @@ class Lifecycle(abc.ABC):
         return value
 
     async def call_handler_async[T](self, handler: Callable[..., Awaitable[T]], *args: Any) -> T:
-        """Like `call_handler`, but for an async handler."""
+        """Like `call_handler`, but async. After an abort, it also waits for calls in threads."""
         self._handler_thread = threading.get_ident()
         if self.state == "failing":
             self._restart()
@@ -161,15 +162,24 @@ class Lifecycle(abc.ABC):
                 if self._pending_interrupt is not None:
                     self._withdraw_interrupt()
             if self.failures.calls or self.abort_reason or self.scopes.handler_interrupted:
+                await self.outlast_threads()
                 self._check_handler_result()
             if self.is_continuing:
                 self._refuse_to_complete()
         except GeneratorExit:  # the event loop is gone, so we cannot wait
             raise
         except BaseException as error:
-            await self._fail(error, is_async=True)
+            try:
+                await self._fail(error, is_async=True)
+            finally:
+                await self.outlast_threads()
             raise
         return value
+
+    async def outlast_threads(self) -> None:
+        """If the run is aborted, waits for the calls that its async handler has left in threads."""
+        if self.abort_reason is not None:
+            await thread_calls.wait_after_abort()
 
     def _restart(self) -> None:
         """The handler's transaction is being retried."""

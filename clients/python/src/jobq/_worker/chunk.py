@@ -14,7 +14,7 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-from .._job import bulk
+from .._job import bulk, thread_calls
 from .._job.job import Job
 from .._job.run import JobRun
 from . import django_orm, threads
@@ -103,19 +103,21 @@ class JobChunk:
 
     async def _call_handler(self, joined: list[tuple[Any, Job, asyncio.Future[Any]]]) -> None:
         payloads, jobs = [entry[0] for entry in joined], [entry[1] for entry in joined]
+        thread_calls.start_tracking()
         try:
             if inspect.iscoroutinefunction(self.bulk.function):
-                async with django_orm.dedicated_thread():
-                    result = await bulk.call_handler(self.bulk, payloads, jobs)
+                call = bulk.call_handler(self.bulk, payloads, jobs)
+                result = await django_orm.with_dedicated_thread(call)
             else:
                 result = await _run_in_thread(
                     self._pool, lambda: bulk.call_handler(self.bulk, payloads, jobs)
                 )
                 if inspect.isawaitable(result):
-                    async with django_orm.dedicated_thread():
-                        result = await result
+                    result = await django_orm.with_dedicated_thread(result)
         except BaseException as error:
             result = [error] * len(joined)
+        if self.is_aborted():
+            await thread_calls.wait_after_abort()
         outcomes = result if isinstance(result, list | tuple) else ()
         errors = {id(e): (e, e.__traceback__) for e in outcomes if isinstance(e, BaseException)}
 

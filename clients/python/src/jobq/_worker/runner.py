@@ -11,7 +11,7 @@ from collections.abc import Awaitable
 from typing import Any
 
 from .._db import drivers
-from .._job import middleware
+from .._job import middleware, thread_calls
 from .._job.actions import Action
 from .._job.backoff import plan_retry
 from .._job.error_text import error_text, format_headline, format_stack, join_truncated
@@ -58,15 +58,20 @@ def run_in_loop(run: JobRun) -> Awaitable[Outcome | None]:
 
 async def _run_in_loop_with_django(run: JobRun) -> Outcome | None:
     outcome = None
+
+    async def handle() -> None:
+        nonlocal outcome
+        outcome = await run_async_handler(run)
+
     with contextlib.suppress(asyncio.CancelledError):  # aborted while closing connections
-        async with django_orm.dedicated_thread():
-            outcome = await run_async_handler(run)
+        await django_orm.with_dedicated_thread(handle())
     return outcome
 
 
 async def run_async_handler(run: JobRun) -> Outcome | None:
     """Like `run_in_loop`, but without managing Django's connections."""
     definition = run.definition
+    thread_calls.start_tracking()
     try:
         with middleware.run_job_middleware(run) if definition.around_job else _NULL_CONTEXT:
             if definition.tx is not None:
@@ -146,9 +151,19 @@ def _has_pending_work(value: Any, depth: int = _MAX_SEARCH_DEPTH) -> bool:
     return any(_has_pending_work(item, depth - 1) for item in items)
 
 
+def _track_futures(value: Any, depth: int = _MAX_SEARCH_DEPTH) -> None:
+    """Counts the futures in a handler's return value among its calls in threads."""
+    if isinstance(value, concurrent.futures.Future):
+        thread_calls.track(value)
+    elif depth > 0 and type(value) in (dict, list, tuple, set):
+        for item in value.values() if type(value) is dict else value:
+            _track_futures(item, depth - 1)
+
+
 async def _resolve_result(value: Any) -> Any:
     """Replaces the awaitables and futures in a handler's return value with their results."""
     while _has_pending_work(value):
+        _track_futures(value)
         if isinstance(value, concurrent.futures.Future):
             value = await asyncio.wrap_future(value)
         elif inspect.isawaitable(value):
@@ -169,13 +184,16 @@ def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value:
 
     async def finish() -> tuple[Any, BaseException | None]:
         run.task, run.returned_awaitable = asyncio.current_task(), True
+        thread_calls.start_tracking()
         try:
             if run.abort_reason is not None:
+                _track_futures(value)
                 raise asyncio.CancelledError(run.abort_reason)
-            async with django_orm.dedicated_thread():
-                return await _final_result(run, value), None
+            return await django_orm.with_dedicated_thread(_final_result(run, value)), None
         except BaseException as error:  # don't let SystemExit stop the event loop
             return None, error
+        finally:
+            await run.outlast_threads()
 
     result, error = asyncio.run_coroutine_threadsafe(finish(), loop).result()
     if error is not None:

@@ -24,7 +24,7 @@ from .._db.url import Url
 from .._job.middleware import JobMiddleware, build_chain
 from .._log import log
 from ..errors import Snooze
-from . import runner, signals
+from . import event_loop, runner, signals
 from .claims import Claimer, ClaimOptions
 from .handler_registry import Definitions
 from .health import serve_health
@@ -124,9 +124,10 @@ class Worker:
             Defaults to 1000, and 0 disables prefetching.
         processes: Runs handlers in this many child processes, one job at a time in each. A child is
             killed if it ignores an abort for 2 seconds, which makes timeouts a hard limit, and is
-            replaced when it exceeds `max_memory`. Each child imports your main module, jobs and
-            middleware. Define them and configure logging at module level, and start the worker
-            under `if __name__ == "__main__":`.
+            replaced when it exceeds `max_memory`, or after an async handler's timeout, cancellation
+            or lost lease. Each child imports your main module, jobs and middleware. Define them and
+            configure logging at module level, and start the worker under
+            `if __name__ == "__main__":`.
         poll: Checks for jobs once a second instead of waiting on the server. Use it behind a pooler
             with few server connections, because each waiting worker occupies one. Off by default.
         groups: Restricts the worker to `"big"` groups, whose backlog exceeds the queue's
@@ -348,12 +349,17 @@ class Worker:
 
     def _serve_in_new_loop(self) -> None:
         # Avoid asyncio.run(), which would wait for handlers that ignore cancellation.
-        with contextlib.closing(asyncio.new_event_loop()) as loop:
+        executor = event_loop.DefaultExecutor()
+        loop = event_loop.new_event_loop(executor)
+        try:
             serving = loop.create_task(self.serve())
             serving.add_done_callback(lambda _: loop.stop())
             runner.run_forever(loop)
             serving.result()
             loop.run_until_complete(loop.shutdown_asyncgens())
+        finally:
+            loop.close()
+            executor.close(min(self._grace_left(), threading.TIMEOUT_MAX))
 
     def stop(self, grace: float | None = None) -> None:
         """Starts a graceful shutdown and returns immediately.
@@ -389,6 +395,8 @@ class Worker:
         It installs no signal handlers, so it suits a FastAPI lifespan. Cancelling its task also
         starts a graceful shutdown. Always await the task before you close your pools or leave the
         loop. Otherwise `asyncio.run` interrupts running async handlers, and their jobs run again.
+
+        Unlike `run`, it cannot see the work that an aborted handler leaves in `asyncio.to_thread`.
 
         Raises:
             asyncio.CancelledError: After the shutdown, if the task was cancelled.
@@ -476,12 +484,12 @@ class Worker:
         """Whether the worker is stopping only to load changed code, as it can in development."""
         return False
 
+    def _grace_left(self) -> float:
+        return min(self._stop_deadlines, default=self._default_stop_deadline) - time.monotonic()
+
     def _grace_expired(self, seconds: float = 0) -> bool:
         """Whether the shutdown grace period expired at least `seconds` ago."""
-        return (
-            time.monotonic()
-            >= min(self._stop_deadlines, default=self._default_stop_deadline) + seconds
-        )
+        return self._grace_left() <= -seconds
 
     async def _wait_until(self, done: Callable[[], bool], seconds: float = math.inf) -> None:
         """Waits for a condition during shutdown, aborting jobs that outlast the grace period.

@@ -25,7 +25,7 @@ from ..._job.lifecycle import Lifecycle
 from ..._job.outcomes import COMMITTED, Outcome
 from ..._job.run import JobRun
 from ...errors import ServerError
-from .. import django_orm, runner, signals, threads
+from .. import django_orm, event_loop, runner, signals, threads
 from ..handler_registry import Definitions
 from ..lifespan import Lifespan, run_in_lifespan
 from ..limits import resident_bytes
@@ -94,7 +94,8 @@ class _HandlerServer:
         self._call_ids = itertools.count()
         self._current_run: JobRun | None = None
         self._stopping = False
-        self._loop = asyncio.new_event_loop()
+        self._executor = event_loop.DefaultExecutor()
+        self._loop = event_loop.new_event_loop(self._executor)
 
     def serve(self, lifespan: Lifespan | None) -> None:
         """Enters the lifespan, reports success or failure to the worker, and then runs jobs."""
@@ -126,6 +127,7 @@ class _HandlerServer:
             threads.call_in_new_thread(self._run_jobs)
             self._loop.call_soon_threadsafe(jobs_finished.set)
             running.result()
+            self._executor.close(timeout=None)  # the worker kills us if that takes too long
 
     def _run_jobs(self) -> None:
         while (run := self._runs.get()) is not None:
@@ -135,7 +137,7 @@ class _HandlerServer:
             _flush_stdio()
             over_memory_limit = self._max_memory is not None and resident_bytes() > self._max_memory
             self._current_run = None
-            ending = run.outcome, run.is_over
+            ending = run.outcome, run.is_over, run.abort_reason if run.is_async else None
             run.end(run.outcome or "released")  # for tasks and threads that outlive the handler
             logs = bool(run.held_log)
             self._send("finished", outcome, outcome is COMMITTED, *ending, over_memory_limit, logs)

@@ -5,6 +5,9 @@ affecting other jobs, and can be killed if it ignores an abort.
 
 Each child is a fresh interpreter that imports the application. A slot only opens once its child is
 ready, so that startup time does not count against a job.
+
+A cancelled coroutine can leave threads and programs running that we cannot see. So its child is
+replaced, and the job keeps its slot until the child's process group is gone.
 """
 
 import asyncio
@@ -97,6 +100,7 @@ class _HandlerProcess:
             self.send("exit")
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self._process.wait(timeout)
+        self.is_idle = self.is_logging = False
         self.kill()
         self._watchdog_pipe.close()
 
@@ -106,7 +110,10 @@ class _HandlerProcess:
         self.send("response", call_id, None if error else call.result(), rejection)
 
     def run_job(self, run: JobRun) -> Outcome | None:
-        """Runs a job in the child. Raises `EOFError` if the child exits or needs to be killed."""
+        """Runs a job in the child, which is then idle unless it had to be shut down.
+
+        Raises `EOFError` if the child exits or needs to be killed.
+        """
         fields = {name: getattr(run, name) for name in JOB_FIELDS}
         self.send(
             "run",
@@ -145,12 +152,18 @@ class _HandlerProcess:
                     run.set_finishing_in_tx(finishing)
                 case ("lease_lost",):
                     run.mark_lost()
-                case ("finished", report, committed, outcome, is_over, over_memory_limit, logs):
+                case ("finished", report, committed, outcome, is_over, async_abort, too_big, logs):
                     if is_over:
                         run.commit(outcome)
                     elif not run.is_over:
                         run.outcome = outcome
-                    self.over_memory_limit, self.is_logging = over_memory_limit, logs
+                    self.is_idle, self.over_memory_limit, self.is_logging = True, too_big, logs
+                    # The child only learns of the first abort, and can see a cancellation first.
+                    if async_abort is not None and (
+                        run.outcome in ("timeout", "lost")
+                        or "cancelled" in (async_abort, run.abort_reason)
+                    ):
+                        self.shut_down(kill_at - time.monotonic() if kill_at else KILL_GRACE)
                     return COMMITTED if committed else report
 
 
@@ -255,7 +268,6 @@ class ProcessPool:
             return NOT_STARTED
         try:
             outcome = process.run_job(run)
-            process.is_idle = True
         except EOFError, OSError:
             exit_reason = process.kill()
             outcome = outcome_from_error(
