@@ -49,6 +49,7 @@ extern Node enqueue_with_command;
 /* Options shared by all the jobs in one enqueue call. */
 typedef struct JobTemplate
 {
+	const char *function_name; /* the SQL function that was called */
 	DbSlot *db;
 	QueueInfo *queue;
 	TimestampTz now;

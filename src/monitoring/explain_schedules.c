@@ -175,7 +175,8 @@ explain_failed_schedule_run(ReasonList *list, uint64 row, const char *schedule, 
 			list->reasons[list->count - 1].fix_warning = DUPLICATE_WORK_WARNING;
 	}
 	problem = &list->reasons[list->count - 1];
-	problem->njobs = 1;
+	problem->njobs = Max(spi_int64(row, COLUMN_RUNS), 1);
+	problem->more_jobs = spi_int64(row, COLUMN_CAPPED) != 0;
 	problem->job_id = job_id;
 	problem->error = error;
 	if (error)

@@ -432,8 +432,8 @@ Arguments:
 - name, group_key: Match jobs with this name or in this group.
 - has: Matches payloads that contain this JSON value, like the `@>` operator.
 - has_text: Case-insensitive substring, up to 1,000 bytes, to find in the payload''s strings and
-  numbers at any depth. Object keys are not searched. Both filters also look inside the arguments of
-  a Django or Celery task that are stored as one string.
+  numbers at any depth, or in the job''s SQL command. Object keys are not searched. Both filters also
+  look inside the arguments of a Django or Celery task that are stored as one string.
 - error_kind: Matches the error_kind shown in the dead_letters view. Requires the state `dead`.
 - max_jobs: Page size, 1 to 1,000.
 - start_after: The `next` value from the previous page''s last row, which is set whenever there may
@@ -472,8 +472,8 @@ CREATE FUNCTION jobq._list_jobs(queue text, state text DEFAULT 'all', start_afte
 COMMENT ON FUNCTION jobq._list_jobs IS
 'Internal: like list_jobs(), with more filters.
 - has_fields: A JSON object that maps dotted paths to values, such as {"customer.id": "42"}. They
-  are compared as text, so "42" also matches the number 42. A path that is missing at the top level
-  is looked up where Django and Celery tasks keep their keyword arguments.
+  are compared as text, so "42" also matches the number 42, or a list with it. A path that is
+  missing at the top level is looked up where Django and Celery tasks keep their arguments.
 - problem: Matches the jobs behind this kind of problems() row: no_handler, no_transaction,
   retrying_jobs or dead_jobs. Any other value matches nothing.
 - except_errors: With the problem dead_jobs, the dashboard''s hashes of error kinds to leave out.

@@ -110,14 +110,22 @@ WITH walk AS (
 						OFFSET 0) END
 			AND (has IS NULL OR w.payload @> has OR s.unwrapped @> has IS TRUE)
 			AND (has_fields IS NULL OR NOT EXISTS (
-				SELECT FROM jsonb_each_text(has_fields) f, coalesce(s.unwrapped, w.payload) v
-				WHERE f.value IS DISTINCT FROM coalesce(v #>> string_to_array(f.key, '.'),
-					v -> 'kwargs' #>> string_to_array(f.key, '.'),
-					v -> 'body' -> 1 #>> string_to_array(f.key, '.'))))
+				SELECT FROM jsonb_each_text(has_fields) f, coalesce(s.unwrapped, w.payload) v,
+					coalesce(v #> string_to_array(f.key, '.'),
+						v -> 'kwargs' #> string_to_array(f.key, '.'),
+						v -> 'body' -> 1 #> string_to_array(f.key, '.'),
+						CASE f.key WHEN 'args' THEN v -> 'body' -> 0 END) field
+				WHERE f.value IS DISTINCT FROM field #>> '{}' AND NOT EXISTS (
+					SELECT FROM jsonb_path_query(field, 'strict $[*]', silent => true) item
+					WHERE item #>> '{}' = f.value)))
 			AND (has_text IS NULL OR EXISTS (
 				SELECT FROM jsonb_path_query(coalesce(s.unwrapped, w.payload),
 					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
-				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)) AS listed
+				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)
+				OR (SELECT q.commands IS NOT NULL FROM jobq_internal.queue q WHERE q.id = of_queue)
+				AND EXISTS (SELECT FROM jobq_internal.job_command c
+					WHERE c.job_id = w.id AND strpos(lower(c.command), lower(has_text)) > 0
+					OFFSET 0)) AS listed
 	FROM jobq_internal.remaining_parts(CASE in_state
 			-- For ready jobs, the part number is the lane number.
 			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END

@@ -138,9 +138,14 @@ SELECT jobq.enqueue($1::jsonb ->> 'queue', coalesce($1::jsonb ->> 'payload', '{}
 	group_key => $1::jsonb ->> 'group_key')::text AS result
 
 --- rerun enqueue
+-- For a scheduled command, "name" is its schedule, which records reruns as run_schedule describes.
 SELECT jobq.rerun(($1::jsonb ->> 'job_id')::bigint,
 	($1::jsonb ->> 'payload')::jsonb)::text AS result
-WHERE jobq._require_unchanged($1::jsonb)
+WHERE jobq._require_unchanged($1::jsonb) AND jobq._require(NOT EXISTS (
+		SELECT FROM jobq.schedule_runs r
+		WHERE r.schedule = $1::jsonb ->> 'name' AND r.outcome = 'enqueued' AND r.at = r.scheduled_at
+			AND r.at BETWEEN ($1::jsonb ->> 'as_of')::timestamptz AND jobq.clock()),
+	format('someone has run schedule "%s" in the meantime', $1::jsonb ->> 'name'))
 
 --- close_batch enqueue
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result

@@ -33,6 +33,9 @@ SELECT current_user AS role,
 	(SELECT e.extversion FROM pg_extension e WHERE e.extname = 'jobq') AS version
 WHERE $1::jsonb IS NOT NULL
 
+--- ping none
+SELECT true AS alive WHERE $1::jsonb IS NOT NULL
+
 --- queues any
 SELECT q.queue, q.paused, q.ready, q.delayed, q.suspended, q.pending, q.active, q.dead,
 	extract(epoch FROM q.oldest_ready_age) AS oldest,
@@ -50,6 +53,8 @@ SELECT q.queue, q.paused, q.ready, q.delayed, q.suspended, q.pending, q.active, 
 	q.totals_reset_at < pg_postmaster_start_time() + interval '1 min' AS reset_at_startup,
 	count(*) OVER () > 1000 AS more,
 	r.reads, r.reads OR (SELECT pg_has_role('pg_monitor', 'USAGE')) AS watches,
+	(SELECT bool_or(pg_has_role(g, 'USAGE'))
+		FROM unnest('{pg_monitor,pg_read_all_data,pg_database_owner}'::name[]) g) AS sees_all,
 	(SELECT jobq.clock()) AS clock
 FROM jobq.queues q, LATERAL (SELECT q.privileges && '{read,consume,manage}') r (reads)
 WHERE $1::jsonb IS NOT NULL
@@ -103,6 +108,13 @@ SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_
 		WHEN s.shown THEN jobq._error_kind(p.error)
 		ELSE 'error ' || hashtext(jobq._error_kind(p.error))::oid END AS error_kind,
 	'error ' || hashtext(jobq._error_kind(p.error))::oid AS error_hash,
+	CASE WHEN p.kind = 'dead_jobs' AND p.waiting > 0 THEN (
+		SELECT g.job_id::text
+		FROM jsonb_path_query(p.fix_arguments, '$.job_ids[0 to 19]') dead,
+			jobq._graph(dead::bigint) g
+		WHERE dead::bigint = ANY (g.dependencies || g.members)
+			AND g.state IN ('pending', 'suspended')
+		LIMIT 1) END AS waiting_job,
 	-- A dead_jobs row with various errors covers those that the queue's other rows don't.
 	CASE WHEN p.kind = 'dead_jobs' AND p.error IS NULL
 		THEN string_agg('error ' || hashtext(jobq._error_kind(p.error))::oid, ',')
@@ -224,6 +236,35 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 		FROM unnest(ARRAY[j.payload, j.headers, CASE j.name WHEN j.headers ->> 'jobq_tags'
 			THEN jobq._without_tags(j.result) ELSE j.result END]) WITH ORDINALITY u (v, n)
 		WHERE p.shown) t (texts)
+
+--- commands any
+-- The SQL and payloads that would run for "job_ids", or for the schedule "name", with a count of
+-- each. A job in a schedule's queue gets its current SQL, and a scheduled run its payload too.
+SELECT left(c.sql, 2000) AS sql, left(nullif(c.payload, '{}')::text, 300) AS payload,
+	count(*) AS jobs
+FROM (
+		SELECT coalesce(s.command, (SELECT c.command FROM jobq.commands c WHERE c.job_id = j.job_id)),
+			CASE WHEN s.command IS NOT NULL AND j.headers ? 'schedule' THEN s.payload
+				ELSE j.payload END
+		FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
+			CROSS JOIN jobq.job(i::bigint) j
+			LEFT JOIN LATERAL (SELECT s.command, s.payload FROM jobq.schedules s
+				WHERE s.name = substr(j.queue, 5) AND s.queue = j.queue OFFSET 0) s ON true
+		UNION ALL
+		SELECT s.command, s.payload FROM jobq.schedules s WHERE s.name = $1::jsonb ->> 'name'
+	) c (sql, payload)
+WHERE c.sql IS NOT NULL AND current_setting('jobq_web.payloads') = 'shown'
+GROUP BY c.sql, c.payload
+ORDER BY 3 DESC, 1, 2
+
+--- descendants any
+-- Count a job's unfinished children and batch members, and theirs, up to 10,000.
+WITH RECURSIVE tree (id) AS (
+	SELECT ($1::jsonb ->> 'job_id')::bigint
+	UNION ALL
+	SELECT m.job_id FROM tree, jobq.members(tree.id, 0, 10000) m WHERE m.state = 'waiting'
+)
+SELECT count(*) - 1 AS jobs, count(*) > 10000 AS more FROM (SELECT FROM tree LIMIT 10001) t
 
 --- explain_job any
 SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
@@ -383,6 +424,8 @@ WHERE octet_length($1::jsonb ->> 'word') BETWEEN 1 AND 256
 UNION ALL
 (SELECT 'schedule', s.queue, s.name, NULL, NULL FROM jobq.schedules s
 WHERE strpos(lower(s.name COLLATE "default"), lower($1::jsonb ->> 'word')) > 0
+	OR current_setting('jobq_web.payloads') = 'shown' AND starts_with(s.queue, 'sql.')
+		AND strpos(lower(s.command), lower($1::jsonb ->> 'word')) > 0
 LIMIT 10)
 UNION ALL
 (SELECT 'name', s.queue, s.key, NULL, NULL FROM jobq._job_stats(period => '48 hours') s
@@ -395,21 +438,23 @@ LIMIT 10)
 -- Because the plan is generic, each filter needs its own UNION ALL branch. The view is already
 -- sorted by name, and we fetch a 101st row to detect whether there is another page. The coalesce()
 -- calls are wrapped in subqueries so that the filters can be pushed through the view's security
--- barrier.
+-- barrier. "last_run" passes over skipped times, which would hide the job that caused them.
 WITH shown AS NOT MATERIALIZED (
 	SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, s.last_error,
-		s.last_job_error, s.command, s.owner, s.defined_by, s.search_path
+		s.last_job_error, s.command, s.owner, s.defined_by, s.search_path, s.payload
 	FROM jobq.schedules s
 	WHERE s.name > (SELECT coalesce($1::jsonb ->> 'start_after', ''))
 		AND nullif(strpos(lower(s.name COLLATE "default"),
 			(SELECT lower(coalesce($1::jsonb ->> 'contains', '')))), 0) IS NOT NULL
 )
-SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, r.runs,
+SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, r.runs, l.last_run,
 	CASE current_setting('jobq_web.payloads') WHEN 'shown'
 		THEN CASE WHEN $1::jsonb ? 'name' THEN s.command ELSE left(s.command, 300) END END AS sql,
+	CASE WHEN current_setting('jobq_web.payloads') = 'shown' AND $1::jsonb ? 'name'
+		THEN left(nullif(s.payload, '{}')::text, 2000) END AS payload,
 	s.owner AS role, s.defined_by, s.search_path,
 	CASE WHEN s.last_error IS NOT NULL THEN left(s.last_error, 300)
-		WHEN r.runs -> -1 ->> 'job_state' = 'dead'
+		WHEN l.last_run ->> 'job_state' = 'dead'
 			AND current_setting('jobq_web.payloads') = 'shown'
 		THEN left(jobq._error_summary(s.last_job_error), 300) END AS error
 FROM (
@@ -432,12 +477,26 @@ FROM (
 			ORDER BY r.scheduled_at DESC
 			LIMIT s.share) r
 	) r
+	CROSS JOIN LATERAL (SELECT coalesce(
+		CASE WHEN r.runs -> -1 ->> 'outcome' = 'skipped' THEN coalesce(
+			(SELECT to_json(r) FROM (
+				SELECT r.scheduled_at, r.at, r.outcome, r.job_id::text AS id, r.job_state
+				FROM jobq.schedule_runs r
+				WHERE r.schedule = s.name AND r.outcome = 'enqueued'
+				ORDER BY r.scheduled_at DESC
+				LIMIT 1) r),
+			-- A hundred skips have pushed the run out of the history.
+			(SELECT json_build_object('outcome', 'enqueued', 'id', o.last_job_id::text,
+					'job_state', o.last_job_state)
+				FROM jobq.schedules o WHERE o.name = s.name AND o.last_job_id IS NOT NULL)) END,
+		r.runs -> -1) OFFSET 0) l (last_run)
 ORDER BY s.name
 
 --- schedule_runs read
 -- "sql" is the command that ran, but only if the schedule now has a different one.
 SELECT r.scheduled_at, r.outcome, r.job_id::text AS id, r.job_state, left(r.detail, 300) AS detail,
 	r.started_at, extract(epoch FROM r.duration) AS duration, r.warning IS NOT NULL AS warned,
+	CASE WHEN r.command IS NOT NULL THEN jobq._can_rerun(r.job_id) END AS can_rerun,
 	CASE WHEN s.shown THEN left(nullif(r.result, 'null')::text, 120) END AS result,
 	CASE WHEN s.shown THEN left(r.warning, 300) END AS warning,
 	CASE WHEN s.shown THEN left(nullif(r.command,
@@ -559,7 +618,7 @@ SELECT (SELECT json_object_agg(p.queue, p.next) FROM page p WHERE p.next IS NOT 
 			'attempts', count(*))
 		FROM failure f GROUP BY f.bucket, f.job_state) AS buckets,
 	ARRAY(SELECT json_build_object('id', j.job_id::text, 'name', j.name, 'state', s.state,
-			'attempts', j.attempts, 'failed_at', j.failed_at, 'error', j.error,
+			'queue', j.queue, 'attempts', j.attempts, 'failed_at', j.failed_at, 'error', j.error,
 			'error_hash', j.error_hashes[1])
 		FROM (SELECT * FROM job j ORDER BY j.failed_at DESC, j.job_id LIMIT 20) j,
 			jobq.job(j.job_id) s) AS latest,

@@ -139,6 +139,238 @@ COMMENT ON FUNCTION jobq._without_tags IS
 'Internal: returns a step''s or child job''s result as plain JSON, for display. A value that a
 library has tagged, such as a Date or a Buffer, becomes its text form.';
 
+COMMENT ON FUNCTION jobq.list_jobs IS
+'Searches a queue''s jobs, one page at a time. Returns the columns of job(), plus a pagination
+cursor, `next`.
+
+Arguments:
+- name, group_key: Match jobs with this name or in this group.
+- has: Matches payloads that contain this JSON value, like the `@>` operator.
+- has_text: Case-insensitive substring, up to 1,000 bytes, to find in the payload''s strings and
+  numbers at any depth, or in the job''s SQL command. Object keys are not searched. Both filters also
+  look inside the arguments of a Django or Celery task that are stored as one string.
+- error_kind: Matches the error_kind shown in the dead_letters view. Requires the state `dead`.
+- max_jobs: Page size, 1 to 1,000.
+- start_after: The `next` value from the previous page''s last row, which is set whenever there may
+  be more jobs. Using it with a different queue or state is an error.
+
+`state` selects the jobs and determines their order:
+- ready: By priority, with requeued jobs before new jobs, followed by grouped jobs by key.
+- delayed: By start time.
+- suspended: By wait timeout, followed by jobs that are holding up their groups.
+- pending: By job ID.
+- active: Oldest lease first.
+- dead: Most recently failed first.
+- completed, cancelled, expired, finished: Highest job ID first. `finished` covers the other three.
+- all: Each of the above in turn.
+
+One call examines up to 20,000 jobs, or about 10 MB of payloads with has_text. If that does not fill
+the page, the last row may contain no job, only `next` and the enqueued_at of the last job examined.
+
+Query time does not depend on the queue''s size or the page number. However, while an old snapshot
+is open, the call has to skip over jobs that have since changed state.
+
+Errors: 42501 if you cannot read the queue; 22023 if an argument is invalid.';
+
+COMMENT ON FUNCTION jobq._list_jobs IS
+'Internal: like list_jobs(), with more filters.
+- has_fields: A JSON object that maps dotted paths to values, such as {"customer.id": "42"}. They
+  are compared as text, so "42" also matches the number 42, or a list with it. A path that is
+  missing at the top level is looked up where Django and Celery tasks keep their arguments.
+- problem: Matches the jobs behind this kind of problems() row: no_handler, no_transaction,
+  retrying_jobs or dead_jobs. Any other value matches nothing.
+- except_errors: With the problem dead_jobs, the dashboard''s hashes of error kinds to leave out.
+- unnamed: If true, matches jobs without a name.
+- name_or_key: Matches jobs with this name or unique key.';
+
+CREATE OR REPLACE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
+	with_name text, in_group text, has jsonb, has_text text, of_kind text, max_jobs int,
+	has_fields jsonb, of_problem text, except_errors text[], unnamed boolean, name_or_key text,
+	reported_dead_jobs bigint[])
+	RETURNS TABLE (job_id bigint, token bigint, enqueued_at timestamptz, next text)
+	LANGUAGE sql STABLE
+BEGIN ATOMIC
+WITH walk AS (
+	SELECT p.part, w.key, w.at, w.a, w.b, w.id, w.token, w.created,
+		w.id IS NOT NULL AND coalesce(extra.n, 0) = 0
+			AND (with_name IS NULL OR w.name = with_name)
+			AND (unnamed IS NOT TRUE OR w.name IS NULL)
+			AND (name_or_key IS NULL OR name_or_key IN (w.name, w.unique_key))
+			AND (in_group IS NULL OR w.group_key = in_group)
+			AND CASE WHEN of_problem IS NULL THEN true
+				WHEN of_problem = 'no_handler' THEN coalesce(w.name, '') IN (
+					SELECT coalesce(u.name, '')
+					FROM (SELECT j.name, j.no_handler FROM jobq_internal.job j
+						WHERE j.queue_id = of_queue AND (j.no_handler OR j.no_transaction)
+						ORDER BY j.queue_id, j.id LIMIT 5000) u
+					WHERE u.no_handler)
+				WHEN of_problem = 'no_transaction' THEN (
+					SELECT j.no_transaction FROM jobq_internal.job j WHERE j.id = w.id)
+				WHEN of_problem = 'retrying_jobs' THEN EXISTS (
+					SELECT FROM jobq_internal.job j
+					WHERE j.id = w.id AND j.yielded IS NOT TRUE AND coalesce(j.free_attempts, 0) < (
+						SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id)
+					OFFSET 0)
+				WHEN of_problem = 'dead_jobs' THEN w.id NOT IN (SELECT unnest(reported_dead_jobs))
+					AND EXISTS (
+						SELECT FROM jobq_internal.dead_letter_kind d
+						WHERE d.id = w.id AND (NOT d.outdated OR d.reason = 'expired') IS TRUE
+							AND ('error ' || hashtext(d.kind)::oid = ANY (except_errors))
+								IS NOT TRUE
+						OFFSET 0) END
+			AND (has IS NULL OR w.payload @> has OR s.unwrapped @> has IS TRUE)
+			AND (has_fields IS NULL OR NOT EXISTS (
+				SELECT FROM jsonb_each_text(has_fields) f, coalesce(s.unwrapped, w.payload) v,
+					coalesce(v #> string_to_array(f.key, '.'),
+						v -> 'kwargs' #> string_to_array(f.key, '.'),
+						v -> 'body' -> 1 #> string_to_array(f.key, '.'),
+						CASE f.key WHEN 'args' THEN v -> 'body' -> 0 END) field
+				WHERE f.value IS DISTINCT FROM field #>> '{}' AND NOT EXISTS (
+					SELECT FROM jsonb_path_query(field, 'strict $[*]', silent => true) item
+					WHERE item #>> '{}' = f.value)))
+			AND (has_text IS NULL OR EXISTS (
+				SELECT FROM jsonb_path_query(coalesce(s.unwrapped, w.payload),
+					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
+				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)
+				OR (SELECT q.commands IS NOT NULL FROM jobq_internal.queue q WHERE q.id = of_queue)
+				AND EXISTS (SELECT FROM jobq_internal.job_command c
+					WHERE c.job_id = w.id AND strpos(lower(c.command), lower(has_text)) > 0
+					OFFSET 0)) AS listed
+	FROM jobq_internal.remaining_parts(CASE in_state
+			-- For ready jobs, the part number is the lane number.
+			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
+			WHEN 'all' THEN CASE
+				WHEN of_problem = 'dead_jobs' THEN ARRAY[9]
+				WHEN of_problem = 'no_handler' THEN ARRAY[0, 1, 2, 4, 5, 6, 7]
+				-- The other problems concern unfinished jobs that have been dequeued before.
+				WHEN of_problem IS NOT NULL THEN ARRAY[0, 2, 4, 5, 8]
+				WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4, 5, 6, 7, 8, 9, 10]
+				ELSE ARRAY[2, 5, 6, 7, 8, 9, 10] END
+			WHEN 'delayed' THEN ARRAY[5]
+			WHEN 'suspended' THEN ARRAY[6]
+			WHEN 'pending' THEN ARRAY[7]
+			WHEN 'active' THEN ARRAY[8]
+			WHEN 'dead' THEN ARRAY[9]
+			ELSE ARRAY[10] END, format('jobs/%s/%s/', of_queue, in_state), start_after) p,
+		-- Every row carries its sort keys for the cursor, but id is NULL unless the row represents
+		-- a job in the requested state.
+		LATERAL (
+			SELECT t.key, t.at, t.a, t.b, t.token, j.*
+			FROM (
+				-- Ready jobs that have no group.
+				(SELECT NULL AS key, NULL::timestamptz AS at, r.priority::bigint AS a, r.seq AS b,
+					NULL::bigint AS token, r.job_id, r.job_tid
+				FROM jobq_internal.ready r
+				WHERE p.part IN (0, 1, 4) AND r.queue_id = of_queue AND r.lane = p.part
+					AND (r.priority, r.seq) > (coalesce(p.a, -32769), coalesce(p.b, 0))
+				ORDER BY r.priority, r.seq)
+				UNION ALL
+				-- Ready jobs in group backlogs.
+				SELECT g.group_key, NULL, g.id, coalesce(n.group_seq, 9223372036854775807), NULL,
+					CASE WHEN n.not_before IS NULL THEN n.job_id END, n.job_tid
+				FROM (SELECT g.group_key, g.id
+						FROM jobq_internal.job_group g
+						WHERE p.part = 2 AND g.queue_id = of_queue
+							AND g.group_key >= coalesce(in_group, p.key, '')
+						ORDER BY g.group_key
+						LIMIT CASE WHEN in_group IS NOT NULL THEN 1 END) g
+					LEFT JOIN LATERAL (SELECT n.group_seq, n.not_before, n.job_id, n.job_tid
+						FROM jobq_internal.group_backlog n
+						WHERE n.group_id = g.id AND n.group_seq >
+							CASE WHEN g.id = p.a THEN p.b ELSE -9223372036854775808 END
+						ORDER BY n.group_seq) n ON true
+				WHERE in_group IS NULL OR g.group_key = in_group
+				UNION ALL
+				-- Delayed, suspended or pending jobs. If the delayed row belongs to a group, we
+				-- list the group's first job.
+				(SELECT NULL, d.visible_at, NULL, d.job_id, NULL,
+					CASE WHEN d.group_id > 0 THEN (
+						SELECT CASE WHEN n.not_before IS NOT NULL
+							AND (n.suspended IS TRUE) = (p.part = 6) THEN n.job_id END
+						FROM jobq_internal.group_backlog n
+						WHERE n.group_id = d.group_id AND n.group_seq >=
+							CASE d.job_id WHEN d.group_id THEN d.from_group_seq ELSE d.job_id END
+						ORDER BY n.group_seq, n.version DESC
+						LIMIT 1)
+					WHEN (d.suspended IS TRUE) = (p.part = 6) THEN d.job_id END, d.job_tid
+				FROM jobq_internal.delayed d
+				WHERE p.part IN (5, 6, 7) AND d.queue_id = of_queue
+					AND (d.visible_at, d.job_id) > (
+						CASE p.part WHEN 7 THEN 'infinity' ELSE coalesce(p.at, '-infinity') END,
+						coalesce(p.b, 0))
+					AND d.visible_at <=
+						CASE p.part WHEN 5 THEN timestamptz '9999-01-01Z' ELSE 'infinity' END
+				ORDER BY d.visible_at, d.job_id)
+				UNION ALL
+				-- Active jobs. Other queues' leases are few, so we skip them without counting them
+				-- toward the row limit.
+				SELECT NULL, NULL, l.token, i.n, l.token, i.job_id, NULL
+				FROM (SELECT l.token, l.job_ids
+						FROM jobq_internal.lease l
+						WHERE p.part = 8 AND l.token >= coalesce(p.a, 0) AND l.queue_id = of_queue
+						ORDER BY l.token) l,
+					unnest(l.job_ids) WITH ORDINALITY i (job_id, n)
+				WHERE (l.token = p.a AND i.n <= p.b) IS NOT TRUE
+			) t
+				-- Try job_tid first: it is usually still valid, and saves an index lookup.
+				LEFT JOIN LATERAL (SELECT j.id, j.created, j.name, j.group_key, j.unique_key,
+						j.payload
+					FROM jobq_internal.job j
+					WHERE j.ctid = t.job_tid AND (j.id = t.job_id) IS TRUE
+					UNION ALL
+					SELECT j.id, j.created, j.name, j.group_key, j.unique_key, j.payload
+					FROM jobq_internal.job j
+					WHERE j.id = t.job_id AND (j.left_token >= t.token) IS NOT TRUE
+					LIMIT 1) j ON true
+			UNION ALL
+			-- Dead jobs.
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key,
+				d.unique_key, d.payload
+			FROM jobq_internal.dead_letter d
+			WHERE p.part = 9 AND of_kind IS NULL AND d.queue_id = of_queue
+				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
+			ORDER BY d.died DESC, d.id DESC)
+			UNION ALL
+			-- Dead jobs filtered by error kind, which uses a different index.
+			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key,
+				d.unique_key, d.payload
+			FROM jobq_internal.dead_letter_kind d
+			WHERE p.part = 9 AND d.queue_id = of_queue AND d.kind = of_kind
+				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
+			ORDER BY d.died DESC, d.id DESC)
+			UNION ALL
+			-- Finished jobs.
+			(SELECT NULL, NULL, h.id, NULL, NULL,
+				CASE WHEN h.state = CASE in_state
+						WHEN 'completed' THEN 'c' WHEN 'cancelled' THEN 'x' WHEN 'expired' THEN 'e'
+						ELSE h.state END
+					THEN h.id END,
+				h.created, h.name, h.group_key, h.unique_key, h.payload
+			FROM jobq_internal.history h
+			-- Avoid writing queue_id = of_queue, which would let the planner use the index on id.
+			WHERE p.part = 10 AND h.queue_id >= of_queue
+				AND (h.queue_id, h.id) < (of_queue, coalesce(p.a, 9223372036854775807))
+			ORDER BY h.queue_id DESC, h.id DESC)
+		) w
+		LEFT JOIN LATERAL (SELECT jobq._unwrapped(w.payload)
+			WHERE num_nonnulls(has, has_text, has_fields) > 0 AND w.payload @? '$ ? (
+				@.text like_regex "^[{].(kw)?args" || @.properties.body_encoding == "base64"
+				|| exists(@.headers.*.text) || exists(@.properties.*.text))'
+			OFFSET 0) s (unwrapped) ON true
+		-- To bound the cost of parsing or a text search, count every 500 bytes as an extra row.
+		LEFT JOIN LATERAL (SELECT generate_series(0, octet_length(w.payload::text) / 500)
+			WHERE has_text IS NOT NULL OR s.unwrapped IS NOT NULL) extra (n) ON true
+	LIMIT 20000
+)
+SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,
+	CASE WHEN w.looked = 20000 OR row_number() OVER () = max_jobs
+		THEN format('jobs/%s/%s/', of_queue, in_state)
+			|| jobq_internal.page_cursor(w.part, w.key, w.at, w.a, w.b) END
+FROM (SELECT *, row_number() OVER () AS looked FROM walk) w
+WHERE w.listed OR w.looked = 20000
+LIMIT max_jobs;
+END;
+
 CREATE OR REPLACE FUNCTION jobq.schedule_sql(name text, cron text, command text, payload jsonb DEFAULT NULL,
 	timezone text DEFAULT NULL, missed text DEFAULT NULL, jitter interval DEFAULT NULL,
 	enabled boolean DEFAULT NULL, on_conflict text DEFAULT 'replace', priority int DEFAULT NULL,

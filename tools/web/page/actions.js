@@ -2,6 +2,7 @@
 
 import { hasPrivilege, isActionAvailable, requiredPrivileges, sendChange, session } from './api.js';
 import { ignoreRepeats } from './clicks.js';
+import { withConsequences } from './consequences.js';
 import { escapeInvisible, h } from './dom.js';
 import { formatList, pluralize, serverTime } from './format.js';
 import { code, icon, reasonRow } from './components.js';
@@ -182,6 +183,7 @@ export function openDialog(action) {
 	const opened = ++dialogsOpened;
 	const dialog = byId('question');
 	showQuestion(action);
+	byId('details').replaceChildren(...(action.details ?? []));
 	byId('inputs').replaceChildren(...(action.inputs ?? []).map(dialogField));
 	byId('yes').hidden = byId('yes').disabled = false;
 	byId('progress').hidden = true;
@@ -297,11 +299,19 @@ export async function handleAction(action, click, refresh) {
 		);
 	} else if (action.perform) {
 		if (await action.perform()) refresh();
-	} else if (action.prompt) {
-		await confirmAndRun(action);
-		refresh();
 	} else {
 		const report = (error) => showToast('', describeError(error, action));
-		ignoreRepeats(click, runAction(action).catch(report).then(refresh));
+		const started = withConsequences(action)
+			.then((explained) => (explained.prompt ? explained : runAction(action).then(refresh)))
+			.catch((error) => {
+				report(error);
+				return refresh();
+			});
+		ignoreRepeats(click, started);
+		const toConfirm = await started;
+		if (toConfirm) {
+			await confirmAndRun(toConfirm);
+			refresh();
+		}
 	}
 }

@@ -50,6 +50,7 @@ const MENU_SCREENS = ['overview', 'failures', 'dead', 'groups', 'schedules', 'wo
 const SLOW_QUEUES_MS = 3000; // the queue list is cheap, so a delay suggests an outage
 const SLOW_SCREEN_MS = 10000;
 const RETRY_ACCESS_MS = 5000;
+const PING_MS = 3000;
 const SESSION_LOST =
 	'The database connection was lost, or your session has ended. Please sign in again.';
 
@@ -243,6 +244,20 @@ function nextRefreshDelay() {
 	return Math.max(1000, 200 * Math.min(...recentQueryTimes));
 }
 
+// Refreshes after `delay` milliseconds. Until then, a cheap query looks for an outage, because the
+// screen would otherwise go on looking healthy.
+function scheduleRefresh(delay) {
+	const [refreshId, due] = [latestRefreshId, Date.now() + delay];
+	const ping = async () => {
+		const isUp = await warnIfSlow(fetchRows('ping'), SLOW_QUEUES_MS).catch(() => false);
+		if (refreshId !== latestRefreshId) return;
+		if (isUp && byId('trouble').hidden) scheduleRefresh(due - Date.now());
+		else refresh();
+	};
+	const pings = delay > PING_MS && byId('trouble').hidden;
+	refreshTimer = pings ? setTimeout(ping, PING_MS) : setTimeout(refresh, delay);
+}
+
 // Reloads and redraws the current screen, then schedules the next refresh.
 async function refresh() {
 	const refreshId = ++latestRefreshId;
@@ -299,6 +314,7 @@ async function refresh() {
 				),
 			);
 			showErrorBanner(null);
+			if (!invalid) refreshTimer = setTimeout(refresh, RETRY_ACCESS_MS);
 			return;
 		}
 		showErrorBanner(
@@ -313,11 +329,8 @@ async function refresh() {
 		);
 	}
 	// Cap the delay after an error, so that slow queries during an outage don't hold up recovery.
-	if (!screen.once)
-		refreshTimer = setTimeout(
-			refresh,
-			byId('trouble').hidden ? nextRefreshDelay() : Math.min(nextRefreshDelay(), 30000),
-		);
+	if (!byId('trouble').hidden) scheduleRefresh(Math.min(nextRefreshDelay(), 30000));
+	else if (!screen.once) scheduleRefresh(nextRefreshDelay());
 }
 
 // Shows who is signed in. If the user has changed, returns false and reloads the page, to discard
@@ -451,7 +464,7 @@ function startMounted() {
 		byId('main').replaceChildren(h('h1', null, 'The dashboard is unavailable'));
 		byId('main').hidden = false;
 		showErrorBanner(error);
-		if (![401, 403].includes(error.status)) setTimeout(startMounted, RETRY_ACCESS_MS);
+		if (error.status !== 401) setTimeout(startMounted, RETRY_ACCESS_MS);
 	});
 }
 

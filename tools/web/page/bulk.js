@@ -16,7 +16,8 @@ import {
 	showToast,
 	waitForConfirmation,
 } from './actions.js';
-import { fetchRows, hasPrivilege, sendChange } from './api.js';
+import { fetchRows, hasPrivilege, runsCommands, sendChange } from './api.js';
+import { commandList, commandWarning } from './consequences.js';
 import { escapeInvisible } from './dom.js';
 import { cancelledMessage, CONFIRMATION_TEXT } from './fixes.js';
 import { formatNumber, pluralize, sum } from './format.js';
@@ -126,19 +127,29 @@ async function collectJobs(operation, selection, isOpen) {
 	for await (const page of selection.pages()) {
 		if (!isOpen()) return null;
 		for (const job of page)
-			jobs.set(job.id, { id: job.id, state: job.state, reason: skipReason(operation, job) });
+			jobs.set(job.id, {
+				id: job.id,
+				state: job.state,
+				isCommand: runsCommands(job.queue),
+				reason: skipReason(operation, job),
+			});
 		showText(`Finding the matching jobs… ${formatNumber(jobs.size)} so far.`);
 	}
 	const chosen = [...jobs.values()].filter((job) => !job.reason).sort(operation.order);
 	return {
 		as_of,
 		ids: chosen.map((job) => job.id),
+		commandIds: chosen.filter((job) => job.isCommand).map((job) => job.id),
 		states: countDistinct(chosen.map((job) => job.state)),
 		skips: countDistinct([...jobs.values()].map((job) => job.reason).filter(Boolean)),
 	};
 }
 
-function confirmOperation(operation, selection, { ids, states, skips }) {
+async function confirmOperation(operation, selection, { ids, commandIds, states, skips }, isOpen) {
+	const hasCommands = commandIds.length > 0;
+	const commands = hasCommands ? await commandList(operation.call, { job_ids: commandIds }) : [];
+	if (!isOpen()) return null;
+	byId('details').replaceChildren(...commands);
 	const none = ids.length === 0;
 	const label = `${operation.verb} ${pluralize(ids.length, 'job')}`;
 	byId('question-title').textContent = none
@@ -149,6 +160,7 @@ function confirmOperation(operation, selection, { ids, states, skips }) {
 		!none &&
 			`Affected: ${states.map(([state, n]) => `${formatNumber(n)} ${state}`).join(', ')}.`,
 		!none && operation.about,
+		hasCommands && commandWarning(operation.call),
 		!none && selection.warning,
 		...skips.map(([reason, n]) => `${pluralize(n, 'job')} will be skipped, ${reason}.`),
 	);
@@ -218,7 +230,7 @@ async function perform(operation, selection) {
 	const isOpen = openDialog({ label: verb, prompt, style, cancelLabel: 'Close' });
 	try {
 		const found = await collectJobs(operation, selection, isOpen);
-		if (!found || !(await confirmOperation(operation, selection, found))) return false;
+		if (!found || !(await confirmOperation(operation, selection, found, isOpen))) return false;
 		byId('no').textContent = 'Stop';
 		byId('no').focus();
 		const searchAgain = !selection.stateOnly && operation !== OPERATIONS.cancel;

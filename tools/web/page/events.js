@@ -3,6 +3,7 @@
 import { actionButton, viewButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl } from './urls.js';
 import { fetchRows, isActionAvailable } from './api.js';
+import { nameCell } from './commands.js';
 import { h } from './dom.js';
 import { restartNotice } from './flow.js';
 import { capitalize, formatAge, formatNumber, pluralize, timeElement } from './format.js';
@@ -12,7 +13,6 @@ import {
 	emptyState,
 	icon,
 	jobLink,
-	jobName,
 	joinWithDots,
 	nameLabel,
 	orDash,
@@ -145,7 +145,7 @@ export default {
 							{ head: 'Time', cell: (e) => timeElement(e.at) },
 							{ head: 'Event', cell: eventLabel },
 							{ head: 'Job', cell: (e) => orDash(e.id && jobLink(e.id)) },
-							{ head: 'Name', class: 'wide', cell: (e) => orDash(jobName(e.name)) },
+							{ head: 'Name', class: 'wide', cell: nameCell },
 							{
 								head: 'Queue',
 								class: 'wide',

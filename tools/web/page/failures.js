@@ -6,9 +6,10 @@
 
 import { viewButton } from './actions.js';
 import { parseQuery, queueSelect, queueUrl, screenUrl } from './urls.js';
-import { fetchCached, fetchRows, session } from './api.js';
+import { fetchCached, fetchRows, runsCommands, session } from './api.js';
 import { bulkButton, bulkButtons } from './bulk.js';
 import { chartPanel } from './charts.js';
+import { nameCell } from './commands.js';
 import { h } from './dom.js';
 import { failedJobs, groupKey, newScan, scanRound } from './failure-scan.js';
 import { mergeDeploys, restartMarker } from './flow.js';
@@ -276,12 +277,14 @@ function groupTable(scan, groups, values) {
 		);
 	const nameLink = (g) =>
 		jobName(
-			g.name ?? '(no name)',
+			g.name ?? (runsCommands(g.queue) ? 'SQL command' : '(no name)'),
 			failuresUrl({ ...values, name: g.name, unnamed: !g.name }),
 			'link',
 		);
+	// Each command has a new process, which says nothing about why it failed.
+	const hostsOf = (g) => (runsCommands(g.queue) ? [] : [...(scan.hosts.get(groupKey(g)) ?? [])]);
 	const dominantHost = (g) => {
-		const hosts = [...(scan.hosts.get(groupKey(g)) ?? [])];
+		const hosts = hostsOf(g);
 		const [host, attempts] = hosts.find(([, n]) => n >= DOMINANT_SHARE * g.attempts) ?? [];
 		return (
 			host && {
@@ -293,7 +296,7 @@ function groupTable(scan, groups, values) {
 	const hostCell = (g) => {
 		const host = dominantHost(g);
 		if (host) return [host.link, h('div', null, faint(`${host.share} of failures`))];
-		return scan.hosts.has(groupKey(g)) && faint('various');
+		return hostsOf(g).length > 0 && faint('various');
 	};
 	const retry = (g) => {
 		const filter = { ...scan.filter, name: g.name, error_hash: g.error_hash };
@@ -376,7 +379,7 @@ function latestPanel(scan) {
 			'Jobs that failed',
 			[
 				{ head: 'Job', main: true, cell: (job) => jobLink(job.id) },
-				{ head: 'Name', cell: (job) => orDash(jobName(job.name)) },
+				{ head: 'Name', cell: nameCell },
 				{ head: 'Current state', cell: (job) => stateLabel(job.state) },
 				{ head: 'Failures', class: 'num wide', cell: (job) => formatNumber(job.attempts) },
 				{

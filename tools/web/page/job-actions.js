@@ -3,6 +3,7 @@
 import { actionButton } from './actions.js';
 import { hasPrivilege, runsCommands, session } from './api.js';
 import { countUnfinishedChildren, hasMoreChildren } from './children.js';
+import { commandSchedule } from './commands.js';
 import { buttonGroup } from './components.js';
 import { cancelOptions, CONFIRMATION_TEXT, enqueuedMessage, runNowOptions } from './fixes.js';
 import { formatNumber, formatTimestamp, pluralize, zone } from './format.js';
@@ -86,11 +87,13 @@ function startOverOptions(job, children) {
 	};
 }
 
-function rerunButton(job, children) {
+// Returns the button that enqueues a copy of a finished job.
+export function rerunButton(job, children = [], style = '') {
 	return actionButton('Run again', {
+		style,
 		call: 'rerun',
 		queue: job.queue,
-		values: { job_id: job.id, seen: seenFinished(job) },
+		values: { job_id: job.id, name: commandSchedule(job.queue), seen: seenFinished(job) },
 		icon: 'retry',
 		done: openNewJob,
 		prompt: `Run job ${job.id} again?`,
@@ -170,15 +173,11 @@ function editPayloadButton(job, children) {
 }
 
 function cancelButton({ id, queue }, children) {
-	const live = countUnfinishedChildren(children);
-	const counted =
-		live > 0 ? ` and ${formatNumber(live)} ${live === 1 ? 'child' : 'children'}` : '';
-	const andChildren = hasMoreChildren(children) ? ' and its children' : counted;
+	const andChildren = countUnfinishedChildren(children) > 0 ? ' and children' : '';
 	return actionButton(`Cancel job${andChildren}`, {
 		...cancelOptions(id),
 		queue,
 		icon: 'cancelled',
-		prompt: `Cancel job ${id}${andChildren}?`,
 	});
 }
 

@@ -2,7 +2,14 @@
 
 import { copyButton } from './actions.js';
 import { queueUrl } from './urls.js';
-import { fetchIfAllowed, fetchRows, hasPrivilege, runsCommands, session } from './api.js';
+import {
+	fetchIfAllowed,
+	fetchRows,
+	hasPrivilege,
+	isActionAvailable,
+	runsCommands,
+	session,
+} from './api.js';
 import { childPanel, childrenToRetry } from './children.js';
 import { commandPanel, commandScheduleLink } from './commands.js';
 import { h } from './dom.js';
@@ -35,7 +42,7 @@ import {
 	reasonRow,
 	stateLabel,
 } from './components.js';
-import { MASK } from './secrets.js';
+import { isRevealed, withRevealButtons } from './reveal.js';
 import { MAX_TIMELINE_ENTRIES, timelinePanel } from './timeline.js';
 
 // Kinds of explain_job() rows that we hide because the screen shows that information elsewhere.
@@ -60,17 +67,6 @@ const ENDPOINTS = {
 };
 const MAX_ERRORS = 3;
 const MAX_RESULTS = 20;
-let revealedJobId = null; // the job whose secrets the user has revealed
-
-// Replaces each masked value in `text` with a button that reveals the job's secrets.
-function withRevealButtons(text, job) {
-	if (revealedJobId === job.id) return text;
-	const onAction = () => {
-		revealedJobId = job.id;
-	};
-	const show = () => h('button', { type: 'button', class: 'reveal', onAction }, 'Show');
-	return text.split(MASK).map((part, i) => [i > 0 && show(), part]);
-}
 
 // Returns a copy of the screen's data with the secrets unmasked.
 function unmasked(data) {
@@ -103,7 +99,8 @@ function explanationRows(job, { reasons, children }) {
 		(r) => !fixes.includes(r) && !(targetsThisJob(r) && r.kind === 'dead'),
 	);
 	// The server's advice names SQL functions, which the role may not be allowed to call.
-	const stuckAdvice = hasPrivilege(job.queue, 'manage')
+	const mayRun = hasPrivilege(job.queue, 'manage') && isActionAvailable('run_job_now', job.queue);
+	const stuckAdvice = mayRun
 		? 'You can run this job anyway, or cancel it if it is no longer needed.'
 		: `Someone who manages ${job.queue} can run this job anyway, or cancel it.`;
 	return [
@@ -362,7 +359,7 @@ export default {
 		return data;
 	},
 	draw(loaded, id) {
-		const data = revealedJobId === loaded.job[0]?.id ? unmasked(loaded) : loaded;
+		const data = isRevealed(loaded.job[0]) ? unmasked(loaded) : loaded;
 		const {
 			at,
 			job: [job],

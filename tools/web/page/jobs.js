@@ -2,8 +2,9 @@
 
 import { actionButton } from './actions.js';
 import { queueUrl, screenUrl } from './urls.js';
-import { fetchRows, isActionAvailable, session } from './api.js';
+import { fetchRows, isActionAvailable, runsCommands, session } from './api.js';
 import { bulkButtons, matchingJobs } from './bulk.js';
+import { nameCell } from './commands.js';
 import { h } from './dom.js';
 import { cancelledMessage, CONFIRMATION_TEXT, promotedMessage, retriedMessage } from './fixes.js';
 import {
@@ -23,7 +24,6 @@ import {
 	faint,
 	field,
 	jobLink,
-	jobName,
 	mobileOnly,
 	nameLabel,
 	orDash,
@@ -279,7 +279,8 @@ function filterForm(queue, state, values) {
 		},
 		input('Name', 'name'),
 		input('Group', 'group_key'),
-		session.payloads && input('Payload contains', 'has'),
+		session.payloads &&
+			input(`${runsCommands(queue) ? 'SQL or payload' : 'Payload'} contains`, 'has'),
 		values.error_kind && input('Error', 'error_kind'),
 		h('button', { class: 'button' }, 'Find'),
 	);
@@ -291,6 +292,7 @@ export function jobTable(jobs, state, at, queue) {
 	const [head, time] = TIME_COLUMNS[state];
 	const isBlocked = BLOCKED_STATES.includes(state);
 	const suspended = state === 'suspended';
+	const excerpt = (text) => text && mobileOnly(h('div', { class: 'excerpt' }, code(text)));
 	const since = (job) => job.waits.since && relativeTime(job.waits.since, at);
 	return table(
 		`${capitalize(state)} jobs`,
@@ -309,8 +311,9 @@ export function jobTable(jobs, state, at, queue) {
 			{
 				head: 'Name',
 				cell: (job) => [
-					orDash(jobName(job.name)),
-					job.sql && mobileOnly(h('div', { class: 'excerpt' }, code(job.sql))),
+					nameCell(job),
+					excerpt(job.sql ?? (job.payload !== '{}' && job.payload)),
+					job.state === 'dead' && excerpt(job.error),
 					isBlocked && mobileOnly(describeWait(job.waits)),
 				],
 			},

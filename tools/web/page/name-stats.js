@@ -2,6 +2,7 @@
 
 import { viewButton } from './actions.js';
 import { nameFilter, queueUrl } from './urls.js';
+import { runsCommands } from './api.js';
 import { h } from './dom.js';
 import { rangeName, rangeSeconds } from './flow.js';
 import {
@@ -95,7 +96,10 @@ function nameTable(names, queues) {
 				head: 'Name',
 				main: true,
 				cell: (n) => [
-					jobName(n.key ?? '(no name)', queueUrl(n.queue, 'all', nameFilter(n.key))),
+					jobName(
+						n.key ?? (runsCommands(n.queue) ? 'SQL command' : '(no name)'),
+						queueUrl(n.queue, 'all', nameFilter(n.key)),
+					),
 					' ',
 					n.slower && badge('warning', `slower ${n.slower}`),
 					withQueue && mobileOnly(queue(n)),

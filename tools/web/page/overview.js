@@ -85,20 +85,25 @@ function problemsPanel(data) {
 		return h(
 			'section',
 			{ class: 'panel' },
-			reasonRow(
-				'completed',
-				queues.every((q) => q.watches)
-					? 'Nothing needs attention.'
-					: 'Nothing needs attention in other queues.',
-				'No problems were found in the queues that you can monitor.',
-			),
+			queues[0].sees_all
+				? reasonRow('completed', 'Nothing needs attention.', 'No problems were found.')
+				: reasonRow(
+						'completed',
+						'Nothing needs attention in the queues that you can monitor.',
+						[
+							'Your role sees only the queues that it has been granted, and each ',
+							'scheduled command has its own. To see every problem, it needs ',
+							code('pg_monitor'),
+							'.',
+						],
+					),
 		);
 	}
 	const count = pluralize(problems.length, 'problem', mayBeTruncated(problems));
 	return panel(
 		{
 			heading: 'Needs attention',
-			about: `${count}, worst first`,
+			about: `${count}${queues[0].sees_all ? '' : ' in your queues'}, worst first`,
 			aside:
 				problems.length > few.length &&
 				viewButton(
@@ -293,9 +298,11 @@ function commandQueuesPanel(queues, data) {
 	const healthy = queues.filter((q) => !q.paused && !troubled.has(q.queue));
 	const folded = healthy.length > MAX_UNFOLDED ? healthy : [];
 	const shown = showAllCommands ? queues : queues.filter((q) => !folded.includes(q));
-	const counts = ['active', 'ready', 'delayed', 'pending', 'dead'].map((state) => {
+	const counts = ['active', 'ready', 'delayed', 'pending', 'dead'].flatMap((state) => {
 		const n = sum(folded, (q) => q[state]);
-		return n > 0 && `${formatNumber(n)} ${state}`;
+		const jobs = pluralize(n, `${state} job`);
+		if (n === 0) return [];
+		return [' · ', state === 'dead' ? h('a', { class: 'link', href: '#dead' }, jobs) : jobs];
 	});
 	return panel(
 		{
@@ -316,9 +323,13 @@ function commandQueuesPanel(queues, data) {
 			h(
 				'footer',
 				null,
-				`${pluralize(folded.length, shown.length > 0 ? 'other queue' : 'queue')}`,
-				folded.every((q) => q.watches) && ' with no problems',
-				`: ${joinWithDots(...counts) || 'all idle'}`,
+				h(
+					'p',
+					null,
+					pluralize(folded.length, shown.length > 0 ? 'other queue' : 'queue'),
+					folded.every((q) => q.watches) && ' with no problems',
+					counts.length > 0 ? counts : ': all idle',
+				),
 			),
 	);
 }

@@ -264,8 +264,18 @@ function problemImpact(p, flow) {
 	const how = p.waiting
 		? 'waiting'
 		: ({ dead_jobs: 'dead', silent_worker: 'held' }[p.kind] ?? 'affected');
+	const failedRuns = p.kind === 'dead_schedule' && !p.waiting;
+	const impact = failedRuns
+		? `${pluralize(p.jobs, 'run', p.more_jobs)} failed`
+		: `${jobs} ${how}`;
 	return [
-		h('b', null, `${jobs} ${how}`),
+		h(
+			'b',
+			null,
+			p.waiting_job
+				? h('a', { class: 'link', href: `#job/${p.waiting_job}` }, impact)
+				: impact,
+		),
 		h(
 			'small',
 			null,

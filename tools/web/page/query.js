@@ -40,7 +40,7 @@ export function payloadFilter(typed = '') {
 export function describePayloadFilter(typed) {
 	const { has, has_text, has_fields } = payloadFilter(typed);
 	if (has) return `payload contains ${has}`;
-	if (has_text) return `payload contains the text “${has_text}”`;
+	if (has_text) return `payload or SQL contains the text “${has_text}”`;
 	return Object.entries(has_fields ?? {})
 		.map(([path, value]) => `payload field ${path} is ${value}`)
 		.join(' and ');

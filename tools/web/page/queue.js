@@ -155,10 +155,12 @@ function limitsButton(q) {
 	});
 }
 
-// Explains why jobs are waiting, based on the queue's problems, the explain_queue() output, and any
+// Explains why jobs wait or fail, based on the queue's problems, the explain_queue() output, and any
 // groups that are at their concurrency limit.
 function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, workers }) {
-	const queueProblems = problems.filter((p) => p.queue === q.queue && p.waiting).slice(0, 3);
+	const queueProblems = problems
+		.filter((p) => p.queue === q.queue && (p.waiting || p.severity !== 'notice'))
+		.slice(0, 3);
 	const others = reasons.filter(
 		(r) => !queueProblems.some((p) => p.kind === r.kind || p.kind === 'silent_worker'),
 	);

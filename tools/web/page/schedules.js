@@ -2,7 +2,7 @@
 
 import { actionButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl, scheduleUrl, screenUrl } from './urls.js';
-import { fetchRows } from './api.js';
+import { fetchRows, runsCommands } from './api.js';
 import { commandPanel } from './commands.js';
 import { h } from './dom.js';
 import { runScheduleOptions, scheduleResumedMessage } from './fixes.js';
@@ -36,11 +36,13 @@ import {
 	stateLabel,
 	table,
 } from './components.js';
+import { rerunButton } from './job-actions.js';
 import { problemList } from './problems.js';
+import { isRevealed, withRevealButtons } from './reveal.js';
 
 const PAGE_SIZE = 100; // the "schedules" statement returns an extra row if there is a next page
 const MAX_PROBLEMS = 5;
-const COMMAND_KINDS = ['long_command', 'command_warning'];
+const COMMAND_KINDS = ['long_command', 'command_warning', 'dead_schedule'];
 // The URL is #schedules/NAME for a single schedule, and #schedules//FILTERS for the list.
 const LIST_PATH = 'schedules/';
 
@@ -124,9 +126,19 @@ function nextRunTime({ next_run_at, timezone }) {
 }
 
 // Returns when the last run was enqueued, which can be long after it was due.
-function lastRunTime({ runs }, at) {
-	const run = runs?.at(-1);
-	return run && relativeTime(run.id ? run.at : run.scheduled_at, at);
+function lastRunTime({ last_run: run }, at) {
+	const time = run?.id ? run.at : run?.scheduled_at;
+	return time && relativeTime(time, at);
+}
+
+function lastRunCell(s, at) {
+	if (!s.last_run) return faint('none yet');
+	const skippedSince = s.last_run.id && s.runs.at(-1).outcome === 'skipped';
+	return [
+		runBadge(s.last_run),
+		skippedSince && h('div', { class: 'faint second-line' }, 'then skipped'),
+		mobileOnly(lastRunTime(s, at)),
+	];
 }
 
 function timingPanel(s) {
@@ -136,6 +148,14 @@ function timingPanel(s) {
 		'Next run': s.state === 'active' && nextRunTime(s),
 	};
 	return panel({ heading: 'Timing' }, factList(facts));
+}
+
+// Shows a schedule's command, if it has one, and its payload.
+function definitionPanel(s, isCommand) {
+	const text = (column) =>
+		s[column] && withRevealButtons((isRevealed(s) ? s.unmasked : s)[column], s);
+	if (isCommand) return commandPanel(s, text('sql'), { Payload: code(text('payload')) });
+	return s.payload && panel({ heading: 'Payload' }, h('pre', { tabindex: '0' }, text('payload')));
 }
 
 function scheduleTable(schedules, at) {
@@ -150,13 +170,7 @@ function scheduleTable(schedules, at) {
 					mobileOnly('next: ', nextRunCell(s, at)),
 				],
 			},
-			{
-				head: 'Last run',
-				cell: (s) =>
-					s.runs
-						? [runBadge(s.runs.at(-1)), mobileOnly(lastRunTime(s, at))]
-						: faint('none yet'),
-			},
+			{ head: 'Last run', cell: (s) => lastRunCell(s, at) },
 			{
 				head: 'When',
 				class: 'wide',
@@ -217,7 +231,9 @@ function runDetails(r, isCommand) {
 		.map((line) => h('div', { class: 'excerpt' }, line));
 }
 
-function runTable(runs, isCommand) {
+function runTable(runs, isCommand, queue) {
+	const runAgain = (r) =>
+		r.can_rerun && rerunButton({ id: r.id, queue, state: r.job_state }, [], 'plain');
 	return table(
 		'Past runs',
 		[
@@ -249,6 +265,7 @@ function runTable(runs, isCommand) {
 				class: 'apart clip most wide',
 				cell: (r) => runDetails(r, isCommand),
 			},
+			runs.some((r) => r.can_rerun) && actionColumn(runAgain, 'wide'),
 		],
 		runs,
 		(r) => r.scheduled_at,
@@ -269,12 +286,13 @@ function pageLinks(values, nextAfter) {
 	);
 }
 
-// Lists problems that the table doesn't show: a command's warnings and long runs, and if the list
-// is paged, any failing schedule.
+// Lists problems that the table doesn't show: a command's warnings, long runs and failures, and if
+// the list is paged, any failing schedule.
 function problemPanel(data, queue, paged) {
 	const problems = data.problems.filter(
 		(p) =>
-			(p.kind.endsWith('_schedule') ? paged : COMMAND_KINDS.includes(p.kind) && p.key) &&
+			((paged && p.kind.endsWith('_schedule')) ||
+				(runsCommands(p.queue) && COMMAND_KINDS.includes(p.kind) && p.key)) &&
 			p.severity !== 'notice' &&
 			p.queue === (queue ?? p.queue),
 	);
@@ -320,7 +338,7 @@ export default {
 		const values = parseQuery(query);
 		const paged = Boolean(nextAfter || values.start_after);
 		const isCommand = Boolean(chosen) && typeof rows[0]?.search_path === 'string';
-		const unsuccessful = rows.filter((s) => s.runs && isUnsuccessful(s.runs.at(-1)));
+		const unsuccessful = rows.filter((s) => s.last_run && isUnsuccessful(s.last_run));
 		return [
 			chosen
 				? pageHeader(at, [breadcrumb('Schedules', '#schedules'), chosen])
@@ -350,14 +368,14 @@ export default {
 					: noSchedules(chosen, query),
 				pageLinks(values, nextAfter),
 			),
-			isCommand && commandPanel(rows[0], rows[0].sql),
+			chosen && rows.map((s) => definitionPanel(s, isCommand)),
 			chosen && rows.map(timingPanel),
 			runs &&
 				rows.length > 0 &&
 				panel(
 					{ heading: 'Past runs', about: 'up to 100, newest first' },
 					runs.length > 0
-						? runTable(runs, isCommand)
+						? runTable(runs, isCommand, rows[0].queue)
 						: emptyState('delayed', 'This schedule has not run yet.'),
 				),
 		];

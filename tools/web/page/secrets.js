@@ -53,7 +53,7 @@ function isSecret(key, value) {
 // because the text may have been truncated.
 const URL_PASSWORD = /(:\\?\/\\?\/[^\s:/"[]*:)(?!\d{1,5}\b(?![^\s"/]*@))([^\s"@]+(?:@[^\s"@/]*)*)/g;
 const BEARER = /\b(Bearer )[\w.~+/=-]{8,}/g;
-const SQL_PASSWORD = /\b(password\s+)(?:E'(?:[^'\\]|\\.|'')*|'(?:[^']|'')*)'?/gi;
+const SQL_PASSWORD = /\b(password\s+)(?:''.*?'(?=')|E'(?:[^'\\]|\\.|'')*|'(?:[^']|'')*)'?/gi;
 const KEY = /(?<![\w-])([\w-]+)\\?["']?[\])]? ?(?:=>|=|:(?!:)) */g;
 // Matches the start of ('Authorization', 'Basic …'), but not of ('auth', retries=3).
 const PAIR_KEY = /[[(]b?\\?["']([\w-]+)\\?["'], *(?! |[\w-]+=)/g;
@@ -108,6 +108,22 @@ function maskedText(original) {
 		done = start + value.length;
 	}
 	return shown + text.slice(done);
+}
+
+// Matches a comment, a dollar-quoted string or an ordinary one, any of which may be truncated.
+const SQL_PART =
+	/--.*|\/\*[^]*?(?:\*\/|$)|(\$(?:[a-z_]\w*)?\$)([^]*?)(\1|$)|\bE'(?:[^'\\]|\\.|'')*'?|'(?:[^']|'')*'?/gi;
+// Matches what names the literal that follows, as in token = '…', PASSWORD '…' or 'token', '…'.
+const SQL_KEY = /([\w-]+)(?:["']?\s*(?:(?:=>|:?=|\sTO\s)\s*(?:\w+\()?)?|',\s*)$/i;
+
+// Like maskedText(), but only for literals and comments, so that a.token = b.token stays readable.
+function maskedSql(sql) {
+	return sql.replace(SQL_PART, (part, tag, body, closingTag, position) => {
+		const before = sql.slice(Math.max(0, position - 100), position);
+		if (tag && /\b(do|as|plpgsql)\s*$/i.test(before)) return tag + maskedSql(body) + closingTag;
+		const key = !/^[-/]/.test(part) && SQL_KEY.exec(before);
+		return key && isSecret(key[1], part) ? MASK : maskedText(part);
+	});
 }
 
 const JSON_PART = /"((?:[^"\\]|\\.)*)("?:?)|[{}[\]]|[^\s,{}[\]"]+/g;
@@ -226,6 +242,8 @@ export function maskedForEditing(json) {
 		edited.replace(JSON_PART, (part) => {
 			if (originals.has(part)) return originals.get(part);
 			if (!part.includes(MASK) || json.includes(part)) return part;
+			// A missing quote pulls a mask into a string, so report invalid JSON first.
+			JSON.parse(edited.replace(new RegExp(`${MASK}\\d*`, 'g'), (m) => '0'.padEnd(m.length)));
 			throw new Error(`${part} contains a mask. Type the whole value, or leave it as it was`);
 		});
 	return { text, restore };
@@ -239,7 +257,6 @@ const TEXT_COLUMNS = [
 	'detail',
 	'unique_key',
 	'pause_reason',
-	'sql',
 	'notice',
 	'warning',
 ];
@@ -250,6 +267,7 @@ export function masked(row) {
 	for (const [column, value] of Object.entries(row)) {
 		if (value?.[0]?.constructor === Object) shown[column] = value.map(masked);
 		else if (value && JSON_COLUMNS.includes(column)) shown[column] = maskedJson(value);
+		else if (value && column === 'sql') shown[column] = maskedSql(value);
 		else if (value && TEXT_COLUMNS.includes(column)) shown[column] = maskedText(value);
 	}
 	// error_kind is used in URLs and as a server-side filter, where a masked value wouldn't match.

@@ -1447,7 +1447,7 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     page.wait_for_text("Requeued 4 jobs.")
     assert web.sql("SELECT dead FROM jobq.batch(%s)", workflow) == [(0,)]
     # The timeline is still available after the job has finished.
-    page.confirm("Cancel job and")
+    page.confirm("Cancel job")
     page.get("button", "Run again")
     page.get("row", "signal received at")
     page.get("row", "extract_text")

@@ -27,7 +27,7 @@ type httpError struct {
 
 var (
 	errDenied = &httpError{status: 403, Code: "28000", Message: "Access denied.",
-		Hint: "Sign in to the application as a user with access to this dashboard."}
+		Hint: "Either your account has no access to this dashboard, or you are signed out."}
 	errAuthorizeFailed = &httpError{status: 503, Code: "08006",
 		Message: "Could not check your access.",
 		Hint: "The database is busy or unreachable, " +
@@ -70,7 +70,8 @@ func (e *httpError) response(method string) dashboardResponse {
 
 // reloadingPage reports an outage, and reloads itself until the outage is over.
 func reloadingPage(text string) dashboardResponse {
-	body := `<!doctype html><meta name="viewport" content="width=device-width"><title>jobq</title>` +
+	body := `<!doctype html><meta name="viewport" content="width=device-width">` +
+		`<meta name="color-scheme" content="light dark"><title>jobq</title>` +
 		"<p>" + html.EscapeString(text) +
 		"<p>This page reloads every 5 seconds.<script>" + reloadScript + "</script>"
 	response := newResponse(503, "Content-Type", "text/html; charset=utf-8", []byte(body))

@@ -48,8 +48,8 @@ export interface DashboardUser {
 export interface DashboardOptions<Req> {
 	/**
 	 * Identifies the user, and is called for every request. Returning anything other than a valid
-	 * user, or throwing an error whose `status` or `statusCode` is 401 or 403, denies the request
-	 * with status 403. Other errors are reported as an outage, with status 503.
+	 * user, or throwing an error whose `status` or `statusCode` is 401, 403 or a redirect, denies the
+	 * request with status 403. Other errors are reported as an outage, with status 503.
 	 */
 	authorize: (
 		request: Req,
@@ -127,7 +127,7 @@ const deniedError = () =>
 		403,
 		'28000',
 		'Access denied.',
-		'Sign in to the application as a user with access to this dashboard.',
+		'Either your account has no access to this dashboard, or you are signed out.',
 	);
 const authorizeFailedError = () =>
 	new HttpError(
@@ -184,7 +184,8 @@ function reloadingPage(text: string): HttpResponse {
 	const headers = { ...SECURITY_HEADERS, 'Content-Type': 'text/html; charset=utf-8' };
 	headers['Content-Security-Policy'] += `; script-src 'sha256-${digest}'`;
 	const body =
-		'<!doctype html><meta name="viewport" content="width=device-width"><title>jobq</title>' +
+		'<!doctype html><meta name="viewport" content="width=device-width">' +
+		'<meta name="color-scheme" content="light dark"><title>jobq</title>' +
 		`<p>${text.replaceAll('&', '&amp;').replaceAll('<', '&lt;')}` +
 		`<p>This page reloads every 5 seconds.<script>${RELOAD_SCRIPT}</script>`;
 	return { status: 503, headers, body };
@@ -269,7 +270,7 @@ export class DashboardMount<Req> {
 			}
 		} catch (err) {
 			const { status, statusCode } = (err ?? {}) as Record<string, unknown>;
-			if ([status, statusCode].some((code) => code === 401 || code === 403))
+			if ([status, statusCode].some((code) => /^(30[1-8]|40[13])$/.test(String(code))))
 				throw deniedError();
 			// The error may contain text from the request, so sanitize it to prevent log injection.
 			const reason = sanitizeLogLine(errorText(err));

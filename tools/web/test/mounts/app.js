@@ -14,6 +14,7 @@ const app = express();
 function userOf(cookie) {
 	const user = /user=([^;]*)/.exec(cookie)?.[1];
 	if (!user) throw Object.assign(new Error('Unauthorized'), { status: 401 });
+	if (user === 'redirected') throw Object.assign(new Error('Found'), { status: 302 });
 	if (user === 'denied') throw Object.assign(new Error('Forbidden'), { statusCode: 403 });
 	return JSON.parse(decodeURIComponent(user));
 }

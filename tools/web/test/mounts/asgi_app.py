@@ -61,6 +61,8 @@ async def lifespan(app):
 def authorize(request):
     if "user" not in request.cookies:
         raise HTTPException(401)
+    if request.cookies["user"] == "redirected":
+        raise HTTPException(307, headers={"Location": "/login"})
     return json.loads(unquote(request.cookies["user"]))
 
 

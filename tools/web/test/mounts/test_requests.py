@@ -79,6 +79,14 @@ def test_other_errors_for_a_denied_user_are_not_an_outage(app):
     app.expect(403, "index.html", None, {"Cookie": "user=denied"})
 
 
+@pytest.mark.mounts("asgi", "express")
+def test_a_redirect_from_authorize_is_not_an_outage(app):
+    headers = {"Cookie": "user=redirected"}
+    assert app.expect(403, "api/me", {}, headers).json["code"] == "28000"
+    page = receive(app.send("index.html", None, headers))
+    assert (page.status, page.headers.get("Location")) in ((302, "/login"), (403, None))
+
+
 def test_failing_authorize_is_reported_as_an_outage(app):
     before, headers = app.job_count(), {"Cookie": "user=throws"}
     assert app.expect(503, "api/enqueue", MAIL, headers).json["code"] == "08006"
@@ -86,6 +94,7 @@ def test_failing_authorize_is_reported_as_an_outage(app):
     script = re.search("unreachable.*sign in first.*<script>(.*reload.*)</script>", page.text)[1]
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     assert f"script-src 'sha256-{digest}'" in page.headers["Content-Security-Policy"]
+    assert '"color-scheme" content="light dark"' in page.text
     assert app.job_count() == before
     assert "authorize failed" in app.log()
 

@@ -117,6 +117,11 @@ class Dashboard(TestCase):
                 dashboard(hide_payloads=True)
                 self.assertNotContains(self.client.get(f"/admin/jobq/job/{page}"), secret)
 
+    def test_admin_pages_have_no_inline_style(self):
+        self.client.force_login(User.objects.create_superuser("ada"))
+        self.assertNotContains(self.client.get("/admin/jobq/job/"), "<style")
+        self.assertContains(self.client.get("/admin/jobq/job/jobs.css"), "#jobq-jobs")
+
     def test_url_cannot_hide_the_admin_pages_of_an_application(self):
         self.assertFalse(reverse("jobq-dashboard").split("/")[2].isidentifier())
 
@@ -130,7 +135,7 @@ class Dashboard(TestCase):
     )
     def test_dashboard_works_with_login_and_csrf_middleware(self):
         client = Client(enforce_csrf_checks=True, headers={"Jobq-Token": "none"})
-        self.assertEqual(client.get("/admin/jobq-dashboard/").status_code, 302)
+        self.assertRegex(client.get("/admin/jobq-dashboard/").url, "^/admin/login/")
         client.force_login(User.objects.create_superuser("ada"))
         response = client.post("/admin/jobq-dashboard/api/me", "{}", "text/plain")
         self.assertEqual(response.json()["user"], {"name": "ada", "access": "write"})

@@ -41,9 +41,9 @@ def dashboard(
             limits what any user can see and do.
         authorize: Called for every request with a Starlette `Request`, or with the ASGI scope if
             Starlette is not installed. Returns a `DashboardUser`. Any other result, or an
-            `HTTPException` with status 401 or 403, denies the request with status 403. Other
-            exceptions are reported as an outage, with status 503. It can be async, and otherwise
-            runs in a thread.
+            `HTTPException` with status 401 or 403, denies the request with status 403. One that
+            redirects sends the visitor there. Other exceptions are reported as an outage, with
+            status 503. It can be async, and otherwise runs in a thread.
         hide_payloads: Hides payloads, headers, results, progress, logs and error messages, and
             disables searching them.
         logger: Receives errors, and a warning for each change with the extra fields `user`,

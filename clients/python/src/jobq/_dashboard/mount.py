@@ -48,7 +48,7 @@ _DENIED = (
     403,
     "28000",
     "Access denied.",
-    "Sign in to the application as a user with access to this dashboard.",
+    "Either your account has no access to this dashboard, or you are signed out.",
 )
 _AUTHORIZE_FAILED = (
     503,
@@ -97,7 +97,8 @@ def script_page(status: int, content: str, script: str) -> Response:
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     headers = SECURITY_HEADERS | {"Content-Type": "text/html; charset=utf-8"}
     headers["Content-Security-Policy"] += f"; script-src 'sha256-{digest}'"
-    head = '<!doctype html><meta name="viewport" content="width=device-width"><title>jobq</title>'
+    head = '<!doctype html><meta name="viewport" content="width=device-width">'
+    head += '<meta name="color-scheme" content="light dark"><title>jobq</title>'
     return Response(status, headers, f"{head}{content}<script>{script}</script>".encode())
 
 
@@ -108,8 +109,11 @@ class HttpError(Exception):
     message: str
     hint: str | None = None
     detail: str | None = None
+    location: str | None = None  # where `authorize` sends a visitor whom it denies
 
     def response(self, method: str) -> Response:
+        if self.location and method != "POST":
+            return Response(302, SECURITY_HEADERS | {"Location": self.location})
         if method == "POST":
             fields = {name: getattr(self, name) for name in ("code", "message", "detail", "hint")}
             content_type, body = "application/json", json.dumps(fields)
@@ -216,6 +220,9 @@ class DashboardMount:
                 pass
             case Exception() if _http_status(result) in (401, 403):
                 pass
+            case Exception() if _http_status(result) in range(301, 309):
+                headers = getattr(result, "headers", None) or {}
+                raise HttpError(*_DENIED, location=headers.get("Location", headers.get("location")))
             case Exception():
                 self._log.warning("dashboard cannot check access: authorize failed: %r", result)
                 raise HttpError(*_AUTHORIZE_FAILED)

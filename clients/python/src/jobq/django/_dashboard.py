@@ -178,6 +178,9 @@ def dashboard(
         return HttpResponse(body, status=status, headers=headers)
 
     view.require_user = require_user  # for dashboard_url()
+    if authorize is _authorize_superusers:
+        # Like login_not_required(). A custom `authorize` may rely on LoginRequiredMiddleware.
+        view.login_required = False
     for alias in connections:
         view = transaction.non_atomic_requests(alias)(view)
     return include(

@@ -73,6 +73,7 @@ class JobAdmin(admin.ModelAdmin):
             path("", view(self._list_view), name="jobq_job_changelist"),
             path("<int:job_id>/", view(self._detail_view), name="jobq_job_change"),
             path("mask.js", view(self._script_view), name="jobq_job_mask"),
+            path("jobs.css", view(self._style_view), name="jobq_job_style"),
         ]
 
     def _selected_database(self, request: Any) -> str:
@@ -90,6 +91,10 @@ class JobAdmin(admin.ModelAdmin):
         context |= {"opts": self.opts, "dashboard": dashboard_url(request)}
         context = self.admin_site.each_context(request) | context
         return TemplateResponse(request, f"admin/jobq/{template}.html", context)
+
+    def _style_view(self, request: Any) -> TemplateResponse:
+        """Serves the style sheet, which a CSP may forbid inline, without needing collectstatic."""
+        return TemplateResponse(request, "admin/jobq/jobs.css", content_type="text/css")
 
     def _script_view(self, request: Any) -> HttpResponse:
         sql = "SELECT content FROM jobq._dashboard() WHERE path IN ('secrets.js', 'wrapped.js')"
