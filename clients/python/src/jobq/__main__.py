@@ -104,6 +104,7 @@ def run_command(
     *,
     before_imports: Callable[[], None] | None = None,
     after_imports: Callable[[], None] | None = None,
+    is_whole_program: bool = True,
 ) -> None:
     """Runs a worker for a command-line entry point, forcing an exit if a handler is stuck.
 
@@ -120,7 +121,7 @@ def run_command(
     except Stuck:
         _force_exit_soon(1)
         raise
-    if worker.health()["running"]:
+    if is_whole_program and worker.health()["running"]:
         _force_exit_soon(0)
 
 
