@@ -240,8 +240,8 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 --- commands any
 -- The SQL and payloads that would run for "job_ids", or for the schedule "name", with a count of
 -- each. A job in a schedule's queue gets its current SQL, and a scheduled run its payload too.
-SELECT left(c.sql, 2000) AS sql, left(nullif(c.payload, '{}')::text, 300) AS payload,
-	count(*) AS jobs
+SELECT left(c.sql, 20000) AS sql, left(nullif(c.payload, '{}')::text, 2000) AS payload,
+	length(c.sql) > 20000 OR length(c.payload::text) > 2000 AS truncated, count(*) AS jobs
 FROM (
 		SELECT coalesce(s.command, (SELECT c.command FROM jobq.commands c WHERE c.job_id = j.job_id)),
 			CASE WHEN s.command IS NOT NULL AND j.headers ? 'schedule' THEN s.payload
@@ -255,7 +255,8 @@ FROM (
 	) c (sql, payload)
 WHERE c.sql IS NOT NULL AND current_setting('jobq_web.payloads') = 'shown'
 GROUP BY c.sql, c.payload
-ORDER BY 3 DESC, 1, 2
+ORDER BY jobs DESC, 1, 2
+LIMIT 20
 
 --- descendants any
 -- Count a job's unfinished children and batch members, and theirs, up to 10,000.

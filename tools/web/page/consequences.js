@@ -9,14 +9,13 @@ import { formatCapped, pluralize } from './format.js';
 
 /**
  * @typedef {{ job_id?: string, job_ids?: string[], name?: string }} Target
- * @typedef {{ sql: string, payload: string | null, jobs: number }} Command
+ * @typedef {{ sql: string, payload: string | null, truncated: boolean, jobs: number }} Command
  * @typedef {Record<string, any>} Action As described at actionButton().
  */
 
 const RETRIES = ['retry_job', 'retry_jobs', 'redrive'];
 const STARTS = [...RETRIES, 'rerun', 'run_schedule', 'run_job_now', 'run_now'];
 const MAX_JOBS = 1000; // to look up
-const MAX_COMMANDS = 20; // to list
 
 /**
  * Returns what a call means for a SQL command that has committed part of its work, if anything.
@@ -36,15 +35,16 @@ export async function commandList(call, { job_id, job_ids = job_id ? [job_id] : 
 	if (!STARTS.includes(call)) return [];
 	const values = job_ids.length > 0 ? { job_ids: job_ids.slice(0, MAX_JOBS) } : { name };
 	/** @type {Command[]} */
-	const commands = (await fetchRows('commands', values)).rows.slice(0, MAX_COMMANDS);
+	const commands = (await fetchRows('commands', values)).rows;
 	const unlisted = commands.reduce((left, { jobs }) => left - jobs, job_ids.length);
-	const entries = commands.map(({ sql, payload, jobs }) =>
+	const entries = commands.map(({ sql, payload, truncated, jobs }) =>
 		h(
 			'div',
 			null,
 			h('pre', { tabindex: '0' }, sql),
 			job_ids.length > 1 && faint(pluralize(jobs, 'job'), payload && ' · '),
 			payload && faint('Payload: ', code(payload)),
+			truncated && h('p', null, 'This is too long to show in full.'),
 		),
 	);
 	return entries.length > 0 && unlisted > 0

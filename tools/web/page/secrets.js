@@ -110,19 +110,29 @@ function maskedText(original) {
 	return shown + text.slice(done);
 }
 
-// Matches a comment, a dollar-quoted string or an ordinary one, any of which may be truncated.
+// Matches a comment, a quoted name, or any kind of string, which may be truncated.
 const SQL_PART =
-	/--.*|\/\*[^]*?(?:\*\/|$)|(\$(?:[a-z_]\w*)?\$)([^]*?)(\1|$)|\bE'(?:[^'\\]|\\.|'')*'?|'(?:[^']|'')*'?/gi;
-// Matches what names the literal that follows, as in token = '…', PASSWORD '…' or 'token', '…'.
-const SQL_KEY = /([\w-]+)(?:["']?\s*(?:(?:=>|:?=|\sTO\s)\s*(?:\w+\()?)?|',\s*)$/i;
+	/--.*|"[^"]*"|\/\*[^]*?(?:\*\/|$)|(\$(?:[a-z_]\w*)?\$)([^]*?)(\1|$)|\bE'(?:[^'\\]|\\.|'')*'?|'(?:[^']|'')*'?/gi;
+// These match what names the literal that follows, as in token = '…', PASSWORD '…' or 'token', '…'.
+const SQL_KEYS = [
+	/([\w-]+)["']?\s*(?:(?:=>|:?=|\sTO\s)\s*(?:[\w.]*\(\s*)*)?$/i,
+	/([\w-]+)',\s*(?:[\w.]*\(\s*)*$/,
+	/(\w+)\s+(?:constant\s+)?(?:text|varchar[\d()]*)\s*(?::?=|default)\s*$/i,
+];
 
 // Like maskedText(), but only for literals and comments, so that a.token = b.token stays readable.
 function maskedSql(sql) {
+	let secretEnd = -1;
 	return sql.replace(SQL_PART, (part, tag, body, closingTag, position) => {
 		const before = sql.slice(Math.max(0, position - 100), position);
 		if (tag && /\b(do|as|plpgsql)\s*$/i.test(before)) return tag + maskedSql(body) + closingTag;
-		const key = !/^[-/]/.test(part) && SQL_KEY.exec(before);
-		return key && isSecret(key[1], part) ? MASK : maskedText(part);
+		if (/^[-/"]/.test(part)) return maskedText(part);
+		const keys = SQL_KEYS.map((pattern) => pattern.exec(before)?.[1] ?? '');
+		const continuesSecret =
+			secretEnd >= 0 && /^\s*\|\|\s*$/.test(sql.slice(secretEnd, position));
+		if (!continuesSecret && !keys.some((key) => isSecret(key, part))) return maskedText(part);
+		secretEnd = position + part.length;
+		return MASK;
 	});
 }
 

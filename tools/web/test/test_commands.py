@@ -236,6 +236,10 @@ def test_only_literals_are_masked_in_sql(web, open_page):
         "EXECUTE 'ALTER ROLE app PASSWORD ''hunter2'''",
         "-- don't tell\nf('postgresql://me:hunter2@host')",
         "/* token: hunter2 */",
+        "api_key = lower( trim('hunter2'))",
+        """ "it's" = 1, "token" = 'hunter2'""",
+        "'Authorization', 'Bearer ' || 'hunter2'",
+        "DECLARE api_key text := 'hunter2'",
     ]
     command, payload = "SELECT $1 AS token, 'pwd=hunter2'", '{"days": 30}'
     web.sql("SELECT jobq.schedule_sql('join', %s, %s, payload => %s)", NEVER, command, payload)

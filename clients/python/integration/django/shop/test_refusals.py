@@ -34,6 +34,8 @@ class Refusals(TransactionTestCase):
         for enqueue, error_class, code in (
             (lambda: echo.enqueue(LARGE), DatabaseError, "JQ004"),
             (lambda: plain_job.enqueue(connection, LARGE), DatabaseError, "JQ004"),
+            (lambda: plain_job.enqueue_many(connection, [1, LARGE]), DatabaseError, "JQ004"),
+            (lambda: plain_job.open_batch(connection, LARGE), DatabaseError, "JQ004"),
             (lambda: keyed.enqueue(1), ProgrammingError, "42710"),
         ):
             with self.assertRaises(error_class) as outside:
@@ -46,7 +48,7 @@ class Refusals(TransactionTestCase):
     def test_another_database_error_marks_the_transaction_for_rollback(self):
         for enqueue in (
             lambda: dataclasses.replace(echo, expires_in="soon").enqueue(1),
-            lambda: plain_job.enqueue_many(connection, [LARGE]),
+            lambda: plain_job.enqueue(connection, 1, delay="soon"),
         ):
             self.assertEqual(self.order_and_catch(enqueue)[1:], (0, False))
 

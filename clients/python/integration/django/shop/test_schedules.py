@@ -69,11 +69,17 @@ class Schedules(TestCase):
         self.assertEqual(states(), {"by hand": "active", "kept": "active", "paused": "disabled"})
 
     def test_another_projects_schedules_are_left_alone(self):
-        migrate({"trash": TRASH})
+        migrate({"trash": TRASH}, QUEUES=["billing"])
         migrate({}, QUEUES=["default"])
+        migrate({}, QUEUES=[])
         self.assertEqual(states(), {"trash": "active"})
         with self.assertRaisesMessage(CommandError, "already exists in queue 'billing'"):
             migrate({"trash": TRASH | {"task": "shop.tasks.echo"}}, QUEUES=["default"])
+
+    def test_a_schedule_can_be_removed_along_with_its_queue(self):
+        migrate({"trash": TRASH})
+        migrate({}, QUEUES=["default"])
+        self.assertEqual(states(), {"trash": "disabled"})
 
     def test_a_test_database_gets_none(self):
         with declare({"trash": TRASH}):

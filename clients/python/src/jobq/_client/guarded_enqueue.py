@@ -2,7 +2,7 @@
 
 A view that logs a failed enqueue expects its other writes to commit, but any server error aborts
 the transaction. A savepoint around each call would cost two round trips and a subtransaction, so we
-use one only for a job that the server has declined.
+use one only for a job that the server has declined, and for rarer calls such as `enqueue_many`.
 """
 
 from collections.abc import Sequence
@@ -36,12 +36,9 @@ def run_plan[T](db: Any, plan: QueryPlan[T]) -> T:
 
 
 def _fetch(db: Any, sql: str, values: Sequence[str | None]) -> Rows:
-    if sql not in _TRY_SQL:
-        return drivers.fetch_sync(db, sql, values)
-    rows = drivers.fetch_sync(db, _TRY_SQL[sql], values)
-    if rows[0][0] != "":
+    if sql in _TRY_SQL and (rows := drivers.fetch_sync(db, _TRY_SQL[sql], values))[0][0] != "":
         return rows
-    # Repeat the call, so that the caller gets its driver's own exception.
+    # Repeating a declined call gives the caller its driver's own exception.
     if not drivers.in_transaction(db):
         return drivers.fetch_sync(db, sql, values)
     drivers.fetch_sync(db, "SAVEPOINT jobq_enqueue", ())

@@ -1,10 +1,11 @@
 """Reads the schedules that backends declare in their `OPTIONS`, and applies them in `migrate`.
 
-A header marks a schedule as declared. It belongs to this project if it is also in one of the
-backends' queues, so that projects can share a database.
+A header marks a schedule as declared, and lists the queues of the project that declared it.
+Projects can share a database but not a queue, so it is ours if we still have any of them.
 """
 
 import contextlib
+import json
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -26,9 +27,8 @@ from ._backend import Backend
 from ._task import Task, import_task, job_options
 
 _KEYS = ("task", "cron", "args", "kwargs", "timezone", "missed", "overlap", "jitter", "enabled")
-_LIST_SQL = """SELECT name, queue,
-    ((state = 'active' OR paused) AND headers #> ARRAY['django', 'declared'] IS NOT NULL)::text
-    FROM jobq.schedules"""
+_LIST_SQL = """SELECT name, queue, (headers #> ARRAY['django', 'queues'])::text,
+    (state = 'active' OR paused)::text FROM jobq.schedules"""
 # Unlike pause_schedule(), declaring the schedule again undoes this, and leaves a real pause alone.
 _DISABLE_SQL = """SELECT jobq.schedule(name, cron, queue, payload, timezone, missed, overlap,
         jitter, false, 'replace', job_name, priority, expires_in, max_attempts, timeout, cost,
@@ -111,20 +111,22 @@ def apply(connection: Any, backends: list[Backend]) -> None:
         if repeated := declared.keys() & schedules.keys():
             raise CommandError(f"Two backends declare a schedule named {min(repeated)!r}.")
         declared |= schedules
+    queues = {queue for backend in backends for queue in backend.queues or ["*"]}
     with transaction.atomic(connection.alias):
-        for name, queue, is_declared in drivers.fetch_sync(connection, _LIST_SQL, ()):
-            is_ours = any(queue in backend.queues or not backend.queues for backend in backends)
-            if name in declared and not is_ours:
+        for name, queue, declarer, may_run in drivers.fetch_sync(connection, _LIST_SQL, ()):
+            is_ours = declarer is not None and not queues.isdisjoint(json.loads(declarer))
+            if name in declared and not is_ours and queues.isdisjoint([queue, "*"]):
                 raise CommandError(
                     f"A schedule named {name!r} already exists in queue {queue!r}, which is not in"
                     " QUEUES. Choose another name, or delete that schedule with jobq.unschedule()."
                 )
-            if name not in declared and is_ours and is_declared == "true":
+            if name not in declared and is_ours and may_run == "true":
                 with _explain_errors("disable", name):
                     drivers.fetch_sync(connection, _DISABLE_SQL, [name])
         for name, (backend, task, payload, options) in sorted(declared.items()):
+            headers = {"django": {"queues": sorted(queues | {task.queue_name})}}
             with _explain_errors("save", name):
-                backend.send("schedule", task, payload, {"django": {"declared": True}}, options)
+                backend.send("schedule", task, payload, headers, options)
 
 
 @contextlib.contextmanager
