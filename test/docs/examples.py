@@ -12,7 +12,7 @@ from urllib.parse import quote
 import programs
 import psycopg
 from commands import shell, tidy
-from pages import TABS, finish, manual, read_blocks, report
+from pages import TABS, Block, finish, manual, read_blocks, report
 
 WORK = Path(os.environ["EXAMPLES_DIR"])
 OPTIONS = {
@@ -93,6 +93,11 @@ class Run:
         host, port, user = (os.environ[name] for name in ("PGHOST", "PGPORT", "PGUSER"))
         url = f"postgresql://{user}@localhost:{port}/{self.name}?host={quote(host)}"
         self.env = dict(os.environ, PGDATABASE=self.name, DATABASE_URL=url)
+        self.runnable = True
+
+    def report(self, ok: bool, detail: str, check: str = "runs", at: Block | None = None) -> bool:
+        """Records a result. test/releases/expected.py reads the page and language from its name."""
+        return report(ok, f"{at or self.page}: {self.language} {check}", detail)
 
     def save(self, block):
         path = self.directory / block.options["title"]
@@ -131,7 +136,7 @@ class Run:
         yield
         if execute(self.name, "SELECT FROM pg_extension WHERE extname = 'jobq'"):
             damage = execute(self.name, "SELECT * FROM jobq.verify()")
-            report(not damage, f"{self.page}: jobq.verify() after {self.language}", str(damage))
+            self.report(not damage, str(damage), "passes jobq.verify()")
         execute("postgres", f"DROP DATABASE {self.name} WITH (FORCE)")
 
     def run(self):
@@ -148,7 +153,8 @@ class Run:
 
     def run_shell(self, block):
         ok, output = shell(block.code, self.directory, self.env, block.options.get("until"))
-        report(ok and all(line in output for line in tidy(block.output or "")), block, output)
+        printed = all(line in output for line in tidy(block.output or ""))
+        self.report(ok and printed, output, at=block)
 
     def run_program(self):
         command = {
@@ -157,41 +163,58 @@ class Run:
             "go": f"../app page_{self.name}",
         }[self.language]
         ok, output = shell(command, self.directory, self.env)
-        report(ok, f"{self.page}: {self.language}", output[-4000:])
+        self.report(ok, output[-4000:])
 
     def run_sql(self):
         (self.directory / "page.sql").write_text(programs.psql(self.program))
         ok, stdout = shell("psql -Xq <page.sql 2>stderr", self.directory, self.env)
         stderr = (self.directory / "stderr").read_text()
         outputs, errors = stdout.split("@@@\n")[1:], stderr.split("@@@\n")[1:]
-        report(ok and len(outputs) == len(self.program), f"{self.page}: sql", stderr[-4000:])
+        self.report(ok and len(outputs) == len(self.program), stderr[-4000:])
         for block, output, error in zip(self.program, outputs, errors, strict=False):
             # psql's own errors have no SQLSTATE.
             failure = r"^(?:ERROR|FATAL): +(\w{5}):|^invalid command|^error: |for \\gset$"
             expected = {block.options["error"]} if "error" in block.options else set()
             if set(re.findall(failure, error, re.M)) != expected:
-                report(False, block, error or "the block succeeded, but was expected to fail")
+                self.report(False, error or "the block did not fail as expected", at=block)
             else:
                 same = block.output is None or tidy(output) == tidy(block.output)
-                report(same, block, f"unexpected output:\n{output}")
+                self.report(same, f"unexpected output:\n{output}", at=block)
+
+
+def compile_js(runs: list[Run]) -> None:
+    """Compiles all pages at once, because tsc starts slowly, and gives each page its errors."""
+    # The second run also checks the files that pages save, and must not overwrite them.
+    ok, output = shell("tsc --noCheck && tsc --noEmit --checkJs", WORK)
+    rest = output
+    for run in runs:
+        error = re.compile(rf"^{run.name}/.*\n(?: .*\n)*", re.M)
+        run.report(not error.search(output), "".join(error.findall(output)), "compiles")
+        rest = error.sub("", rest)
+    report(ok or (output and not rest), "the js prelude compiles", rest)
+
+
+def compile_python(runs: list[Run]) -> None:
+    """Type-checks one page at a time, because pages may have modules with the same name."""
+    for run in runs:
+        command = f"python -m mypy --no-error-summary {run.name}/{run.name}.py"
+        run.report(*shell(command, WORK), "compiles")
+
+
+def compile_go(runs: list[Run]) -> None:
+    """Compiles each page, and links those that have no errors into one program."""
+    for run in runs:
+        run.runnable = run.report(*shell(f"go build ./page_{run.name}", WORK), "compiles")
+    packages = [f"page_{run.name}" for run in runs if run.runnable]
+    (WORK / "main.go").write_text(programs.go_main(packages))
+    ok, output = shell("go build main.go && mv main app", WORK)
+    report(ok, "the go examples link", output)
 
 
 def compile_programs(language, runs):
     """Compiles or type-checks all programs in a language."""
-    names = [run.name for run in runs if run.language == language and run.program]
-    if not names:
-        return
-    if language == "go":
-        (WORK / "main.go").write_text(programs.go_main([f"page_{name}" for name in names]))
-    command = {
-        # The second run also checks the files that pages save, and must not overwrite them.
-        "js": "tsc --noCheck && tsc --noEmit --checkJs",
-        # One page at a time, because pages may have modules with the same name.
-        "python": "ls */*_python.py | xargs -n 1 python -m mypy --no-error-summary",
-        "go": "go build main.go && mv main app",
-    }
-    ok, output = shell(command[language], WORK)
-    report(ok, f"the {language} examples compile", output)
+    if runs := [run for run in runs if run.language == language and run.program]:
+        {"js": compile_js, "python": compile_python, "go": compile_go}[language](runs)
 
 
 def run_sql_pages(runs):
@@ -223,7 +246,7 @@ def main():
     with ThreadPoolExecutor(4) as pool:
         sql = pool.submit(run_sql_pages, [run for run in runs if run.language == "sql"])
         list(pool.map(lambda language: compile_programs(language, runs), ("js", "python", "go")))
-        list(pool.map(Run.run, [run for run in runs if run.language != "sql"]))
+        list(pool.map(Run.run, [run for run in runs if run.language != "sql" and run.runnable]))
         sql.result()
     finish()
 
