@@ -314,6 +314,9 @@ list_missing()
 				needs_node=1
 				need procps command -v pgrep
 				;;
+			old-manual)
+				need_tests
+				;&
 			releases)
 				need_build
 				need git command -v git
