@@ -107,8 +107,8 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch
 }
 
 /*
- * Like enqueue(). But if "declined" is not NULL, and the payload or headers exceed the queue's limits
- * or the unique key is taken, set *declined instead of raising an error. The result is then
+ * Like enqueue(). But if "declined" is not NULL, and the payload or headers exceed the queue's
+ * limits or the unique key is taken, set *declined instead of raising an error. The result is then
  * meaningless.
  */
 Datum

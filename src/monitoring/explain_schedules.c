@@ -11,6 +11,7 @@
 #include "miscadmin.h"
 #include "utils/builtins.h"
 
+#include "base/minmax.h"
 #include "base/subtransaction.h"
 #include "cache/queue_cache.h"
 #include "cache/schedule_owner.h"
@@ -175,7 +176,7 @@ explain_failed_schedule_run(ReasonList *list, uint64 row, const char *schedule, 
 			list->reasons[list->count - 1].fix_warning = DUPLICATE_WORK_WARNING;
 	}
 	problem = &list->reasons[list->count - 1];
-	problem->njobs = Max(spi_int64(row, COLUMN_RUNS), 1);
+	problem->njobs = max_int64(spi_int64(row, COLUMN_RUNS), 1);
 	problem->more_jobs = spi_int64(row, COLUMN_CAPPED) != 0;
 	problem->job_id = job_id;
 	problem->error = error;

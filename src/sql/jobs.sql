@@ -432,8 +432,8 @@ Arguments:
 - name, group_key: Match jobs with this name or in this group.
 - has: Matches payloads that contain this JSON value, like the `@>` operator.
 - has_text: Case-insensitive substring, up to 1,000 bytes, to find in the payload''s strings and
-  numbers at any depth, or in the job''s SQL command. Object keys are not searched. Both filters also
-  look inside the arguments of a Django or Celery task that are stored as one string.
+  numbers at any depth, or in the job''s SQL command. Object keys are not searched. Both filters
+  also look inside the arguments of a Django or Celery task that are stored as one string.
 - error_kind: Matches the error_kind shown in the dead_letters view. Requires the state `dead`.
 - max_jobs: Page size, 1 to 1,000.
 - start_after: The `next` value from the previous page''s last row, which is set whenever there may

@@ -61,9 +61,9 @@ CREATE FUNCTION jobq._try_enqueue(queue text, payload text, name text, options t
 CALL jobq_internal.restrict_to_owner('ROUTINE', 'jobq._try_enqueue');
 
 COMMENT ON FUNCTION jobq._try_enqueue IS
-'Internal: like _enqueue(), but returns an empty string instead of raising an error if the payload or
-headers exceed the queue''s limits, or the unique key is taken. The caller can then get the error from
-_enqueue() in a savepoint, and needs none for the other jobs.';
+'Internal: like _enqueue(), but returns an empty string instead of raising an error if the payload
+or headers exceed the queue''s limits, or the unique key is taken. The caller can then get the error
+from _enqueue() in a savepoint, and needs none for the other jobs.';
 
 CALL jobq_internal.extend_signature('jobq._dequeue_any', $$(queues text[], max_jobs int, lease interval, worker text,
 	wait interval, group_batch int, groups text, max_each int[], max_bytes int,
@@ -147,8 +147,8 @@ Arguments:
 - name, group_key: Match jobs with this name or in this group.
 - has: Matches payloads that contain this JSON value, like the `@>` operator.
 - has_text: Case-insensitive substring, up to 1,000 bytes, to find in the payload''s strings and
-  numbers at any depth, or in the job''s SQL command. Object keys are not searched. Both filters also
-  look inside the arguments of a Django or Celery task that are stored as one string.
+  numbers at any depth, or in the job''s SQL command. Object keys are not searched. Both filters
+  also look inside the arguments of a Django or Celery task that are stored as one string.
 - error_kind: Matches the error_kind shown in the dead_letters view. Requires the state `dead`.
 - max_jobs: Page size, 1 to 1,000.
 - start_after: The `next` value from the previous page''s last row, which is set whenever there may
@@ -553,7 +553,7 @@ COMMENT ON COLUMN jobq.schedule_status.duration IS 'How long that job''s last at
 COMMENT ON COLUMN jobq.schedule_status.error IS
 'The start of that job''s error, or of the reason why the schedule could not enqueue one.';
 
-GRANT EXECUTE ON ROUTINE jobq._without_tags, jobq.alter_schedule TO PUBLIC;
+GRANT EXECUTE ON ROUTINE jobq._without_tags, jobq.alter_schedule, jobq._try_enqueue TO PUBLIC;
 GRANT SELECT ON jobq.schedule_status TO PUBLIC;
 
 DROP PROCEDURE jobq_internal.extend_signature, jobq_internal.restrict_to_owner;

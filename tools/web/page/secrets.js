@@ -239,6 +239,9 @@ function maskedJson(json, label = (shown) => shown) {
 	});
 }
 
+// What an edited payload may have in place of a JSON value: a mask, or one of Python's floats.
+const NOT_JSON = new RegExp(`${MASK}\\d*|NaN|-?Infinity`, 'g');
+
 // Masks JSON for editing. The masks are numbered, so that each still stands for its own value if it
 // is moved. restore() puts the secrets back into the edited text.
 export function maskedForEditing(json) {
@@ -253,7 +256,7 @@ export function maskedForEditing(json) {
 			if (originals.has(part)) return originals.get(part);
 			if (!part.includes(MASK) || json.includes(part)) return part;
 			// A missing quote pulls a mask into a string, so report invalid JSON first.
-			JSON.parse(edited.replace(new RegExp(`${MASK}\\d*`, 'g'), (m) => '0'.padEnd(m.length)));
+			JSON.parse(edited.replace(NOT_JSON, (token) => '0'.padEnd(token.length)));
 			throw new Error(`${part} contains a mask. Type the whole value, or leave it as it was`);
 		});
 	return { text, restore };

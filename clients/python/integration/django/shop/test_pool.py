@@ -12,7 +12,7 @@ from django.db import connection, connections
 from django.tasks import task
 from django.test import TransactionTestCase
 from jobq.django._handler import database_url
-from jobq.django._pool import prepare_pools
+from jobq._worker.django_pools import prepare_pools
 from psycopg_pool import ConnectionPool
 
 from shop.test_guest import PID, answers, database, work
@@ -86,7 +86,7 @@ class HealthCheck(TransactionTestCase):
     def round_trips(self, interval: float, **settings: Any) -> Iterator[mock.Mock]:
         with (
             database(OPTIONS=pool_with(max_size=1), **settings),
-            mock.patch("jobq.django._pool.ROUND_TRIP_INTERVAL", interval),
+            mock.patch("jobq._worker.django_pools.ROUND_TRIP_INTERVAL", interval),
             mock.patch.object(ConnectionPool, "check_connection") as check,
             prepare_pools(),
         ):

@@ -9,4 +9,7 @@ def set_up_django() -> None:
     if os.environ.get("DJANGO_SETTINGS_MODULE") and importlib.util.find_spec("django"):
         import django
 
+        from .django_pools import prepare_pools
+
         django.setup()
+        prepare_pools()
