@@ -832,7 +832,7 @@ describe_wait_reasons(ExplainJobState *es, const ExplainGroupInfo *group)
 		return;
 	explain_limits(&es->list, queue, 0);
 	describe_handler_problems(es);
-	explain_workers(&es->list, es->db, queue, NO_WORKER_THRESHOLD_USECS);
+	explain_workers_promptly(&es->list, first, es->db, queue);
 	if (group == NULL || group->ready || group_busy)
 		explain_stall(&es->list, first, es->db, queue, group_busy ? es->group_key : NULL);
 	explain_counts(&es->list, es->db, queue);

@@ -353,7 +353,8 @@ has_unclaimed_job(DbSlot *db, QueueInfo *queue, TimestampTz cutoff)
  * Report that a queue has no worker if it hasn't been polled for threshold_usecs. We skip queues
  * with active jobs, since a worker that is busy with a long job will poll again later. If the
  * database is read-only, report that as the cause instead. If all workers are drained, we say so at
- * once, unless one that sends no reports has polled since.
+ * once. If another worker has polled since, we wait for the threshold, even while the drained ones
+ * are finishing their jobs.
  *
  * An idle worker polls only when it is woken, so a responding worker is at fault only if it has
  * left a job unclaimed.
@@ -367,6 +368,7 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 	TimestampTz drained_at;
 	TimestampTz drain_cutoff;
 	bool is_busy;
+	bool is_unpolled;
 	bool is_abandoned;
 	int nlive;
 
@@ -377,12 +379,15 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 	is_busy = (slot->counts_exact && slot->counts[COUNT_ACTIVE] > 0) ||
 			  now - slot->last_finish_at < Min(threshold_usecs, NEXT_CLAIM_GRACE_USECS);
 	SpinLockRelease(&slot->mutex);
-	is_abandoned = !is_busy && now - Max(last_claim_at, db->totals_since) > threshold_usecs;
+	is_unpolled = now - Max(last_claim_at, db->totals_since) > threshold_usecs;
+	is_abandoned = is_unpolled && !is_busy;
 	if ((is_abandoned && explain_read_only(list, queue)) || queue->commands)
 		return;
 
 	/* Drain requests use the server's clock, even if the test clock is ahead. */
 	drain_cutoff = GetCurrentTimestamp() - (now - last_claim_at) - NEXT_CLAIM_GRACE_USECS;
+	if (is_unpolled)
+		drain_cutoff = DT_NOBEGIN;
 	/* Reading the reports is costly, and problems() calls us for every queue with a backlog. */
 	if (!is_abandoned && !any_worker_drained_since(drain_cutoff))
 		return;
@@ -391,14 +396,44 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 		(is_abandoned ||
 		 (drained_at >= drain_cutoff && handler_count(queue) == 0 && !has_undrained_lease(queue))))
 		reason_add(list, "no_worker",
-				   "Every worker on queue \"%s\" has been drained. Start another worker, or resume"
-				   " one with undrain_worker().",
+				   "Every responding worker on queue \"%s\" has been drained. Start another worker,"
+				   " or resume one with undrain_worker().",
 				   queue->name);
 	else if (is_abandoned && (nlive == 0 || has_unclaimed_job(db, queue, now - threshold_usecs)))
 		reason_add(list, "no_worker", "No worker has polled queue \"%s\" since %s. %s", queue->name,
 				   last_claim_at > 0 ? reason_format_time(last_claim_at) : "the server started",
 				   nlive == 0 ? "Check that a worker is running."
-							  : "Its workers are responding, but may be busy with other queues.");
+							  : "Its workers may be busy with other queues, or have just crashed.");
+}
+
+/* Has a worker, responding or not, reported that it serves the queue? */
+static bool
+has_worker_report(DbSlot *db, const QueueInfo *queue)
+{
+	int nreports;
+	WorkerReport *reports = worker_reports_read(db, &nreports);
+	bool found = false;
+
+	for (int i = 0; i < nreports && !found; i++)
+		found = worker_report_has_queue(&reports[i], queue->id);
+	pfree(reports);
+	return found;
+}
+
+/*
+ * Like explain_workers(), for explain_job() and explain_queue(), which raise no alerts. A killed
+ * worker takes most of a minute to go silent, but a job that it leaves unclaimed gives it away
+ * sooner. That proves nothing if the list has another reason from index "first" onward, or if the
+ * workers send no reports, since those may poll rarely.
+ */
+void
+explain_workers_promptly(ReasonList *list, int first, DbSlot *db, QueueInfo *queue)
+{
+	bool is_overdue = list->count == first && has_worker_report(db, queue) &&
+					  has_unclaimed_job(db, queue, clock_now() - NO_DEQUEUE_THRESHOLD_USECS);
+
+	explain_workers(list, db, queue,
+					is_overdue ? NO_DEQUEUE_THRESHOLD_USECS : NO_WORKER_THRESHOLD_USECS);
 }
 
 /* Report whether the job found by oldest_job_find() is waiting for its group or for a worker. */

@@ -138,6 +138,40 @@ compare_problems(const void *a, const void *b)
 	return result != 0 || x->key == NULL || y->key == NULL ? result : strcmp(x->key, y->key);
 }
 
+/* Does the problem explain why the queue with this backlog is behind? */
+static bool
+causes_backlog(const Reason *problem, const Reason *backlog)
+{
+	return (strcmp(problem->kind, "no_handler") == 0 ||
+			strcmp(problem->kind, "no_transaction") == 0 ||
+			strcmp(problem->kind, "partial_handler") == 0) &&
+		   strcmp(problem->queue, backlog->queue) == 0;
+}
+
+/*
+ * In a sorted list, move the causes of each backlog ahead of it. They remain notices, so that a
+ * rolling deploy fires no alert.
+ */
+static void
+move_causes_before_backlogs(ReasonList *list)
+{
+	Reason *end = list->reasons + list->count;
+
+	for (Reason *backlog = list->reasons; backlog < end; backlog++)
+	{
+		if (strcmp(backlog->kind, "backlog") != 0)
+			continue;
+		for (Reason *later = backlog + 1; later < end; later++)
+			if (causes_backlog(later, backlog))
+			{
+				Reason cause = *later;
+
+				memmove(backlog + 1, backlog, (later - backlog) * sizeof(Reason));
+				*backlog++ = cause;
+			}
+	}
+}
+
 /* Sort the problems, and redact details that the current user isn't allowed to see. */
 void
 sort_problems(ReasonList *list)
@@ -147,6 +181,8 @@ sort_problems(ReasonList *list)
 		list->reasons[i].rank = get_problem_rank(&list->reasons[i]);
 		redact_problem(&list->reasons[i]);
 	}
-	if (list->count > 1)
-		qsort(list->reasons, list->count, sizeof(Reason), compare_problems);
+	if (list->count <= 1)
+		return;
+	qsort(list->reasons, list->count, sizeof(Reason), compare_problems);
+	move_causes_before_backlogs(list);
 }

@@ -18,9 +18,6 @@
 #include "monitoring/reason.h"
 #include "shmem/worker_reports.h"
 
-/* An idle worker would claim a ready job well within this time. */
-#define NO_DEQUEUE_THRESHOLD_USECS (10 * USECS_PER_SEC)
-
 /* Return a problem of this kind that we already reported for the queue, or NULL if none. */
 static Reason *
 find_problem(ProblemScan *scan, const QueueStats *stats, const char *kind)

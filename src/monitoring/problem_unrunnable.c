@@ -21,6 +21,7 @@
 #include "monitoring/problem_unrunnable.h"
 #include "monitoring/reason.h"
 #include "shmem/unrunnable_names.h"
+#include "shmem/worker_reports.h"
 #include "store/error_kind.h"
 
 /* Grace period for a rolling deploy, during which old workers release jobs they can't handle. */
@@ -54,7 +55,16 @@ typedef struct UnrunnableJobs
 	int64 nbehind;         /* jobs that are waiting behind them in FIFO groups */
 	const char *group_key; /* one of those groups, or NULL */
 	int nnames;            /* number of such names in the queue, listed or not */
+	bool had_handler;      /* a worker that is gone ran such a job lately; set by diagnose() */
 } UnrunnableJobs;
+
+/* What recent runs show about a name's handler, from the weakest evidence to the strongest. */
+typedef enum HandlerEvidence
+{
+	HANDLER_UNSEEN,
+	HANDLER_GONE, /* only on workers that have since exited or gone silent */
+	HANDLER_PRESENT
+} HandlerEvidence;
 
 /* Return the report of the worker that was seen, or NULL unless it is known to be running. */
 static const WorkerReport *
@@ -79,16 +89,67 @@ run_shows_handler(const ProblemScan *scan, WorkerSighting ran, WorkerSighting re
 		   (find_running_worker(scan, ran) || ran.at > released.at + RELEASE_INTERVAL_USECS);
 }
 
-/*
- * Does an active job with this name show that there is a handler? A worker may not have looked at
- * the later jobs in a group lease yet.
- */
+/* Has the worker that was seen shut down, or been replaced by a process with the same name? */
 static bool
-active_job_shows_handler(const ProblemScan *scan, const UnrunnableJobs *jobs,
-						 WorkerSighting released)
+worker_has_exited(const ProblemScan *scan, WorkerSighting sighting)
+{
+	ListCell *lc;
+
+	if (find_running_worker(scan, sighting))
+		return false;
+	for (const WorkerReport *w = scan->workers; w < scan->workers + scan->nworkers; w++)
+		if (worker_sighting_has_name(sighting, w->name))
+			return w->started_at > sighting.at;
+	foreach (lc, worker_reports_read_stopped(scan->db, sighting.at - REPORT_RETENTION_USECS))
+		if (worker_sighting_has_name(sighting, lfirst(lc)))
+			return true;
+	return false;
+}
+
+/* Has the worker that was seen gone silent since? We can't tell if it has never sent a report. */
+static bool
+worker_has_gone_silent(const ProblemScan *scan, WorkerSighting sighting)
+{
+	for (const WorkerReport *w = scan->workers; w < scan->workers + scan->nworkers; w++)
+		if (worker_sighting_matches(sighting, w))
+			return scan->now - Max(sighting.at, w->last_heartbeat_at) > w->heartbeat_timeout_usecs;
+	return false;
+}
+
+/* Return what the name's finished runs show. */
+static HandlerEvidence
+check_finished_runs(const ProblemScan *scan, const UnrunnableName *seen)
+{
+	HandlerEvidence evidence = HANDLER_UNSEEN;
+
+	for (int i = 0; i < MAX_RUNNERS_PER_NAME; i++)
+	{
+		WorkerSighting ran = seen->ran[i];
+
+		if (ran.at == 0 || !run_shows_handler(scan, ran, seen->released))
+			continue;
+		if (find_running_worker(scan, ran))
+			return HANDLER_PRESENT;
+		if (scan->now - ran.at > RECENT_RUN_USECS)
+			continue;
+		if (!worker_has_gone_silent(scan, ran) && !worker_has_exited(scan, ran))
+			return HANDLER_PRESENT;
+		evidence = HANDLER_GONE;
+	}
+	return evidence;
+}
+
+/*
+ * Return what the active jobs with this name show. A worker may not have looked at the later jobs
+ * in a group lease yet.
+ */
+static HandlerEvidence
+check_active_jobs(const ProblemScan *scan, const UnrunnableJobs *jobs, WorkerSighting released)
 {
 	static SpiStatement query = {
-		.sql = "SELECT l.worker, max(l.started) FROM (SELECT token, worker, started,"
+		.sql = "SELECT l.worker, max(l.started), (coalesce(l.worker, '') IN"
+			   " (SELECT coalesce(worker, '') FROM jobq_internal.lease_counts(true)"
+			   " WHERE queue_id = $1))::int::bigint FROM (SELECT token, worker, started,"
 			   " unnest(CASE WHEN group_id > 0 THEN job_ids[:1] ELSE job_ids END) AS id"
 			   " FROM jobq_internal.lease"
 			   " WHERE queue_id = $1 AND started <= $3 ORDER BY token LIMIT 1000) l"
@@ -102,32 +163,42 @@ active_job_shows_handler(const ProblemScan *scan, const UnrunnableJobs *jobs,
 					  CStringGetTextDatum(jobs->name ? jobs->name : ""),
 					  TimestampTzGetDatum(scan->now - MIN_RUN_USECS)};
 	uint64 n = spi_run(&query, values, NULL);
+	HandlerEvidence evidence = HANDLER_UNSEEN;
 
 	MemoryContextSwitchTo(scan->scope.caller_context);
-	for (uint64 i = 0; i < n; i++)
-		if (run_shows_handler(scan, worker_sighting(spi_text(i, 1), spi_int64(i, 2)), released))
-			return true;
-	return false;
+	for (uint64 i = 0; i < n && evidence != HANDLER_PRESENT; i++)
+	{
+		WorkerSighting ran = worker_sighting(spi_text(i, 1), spi_int64(i, 2));
+		bool is_silent = spi_int64(i, 3) != 0;
+
+		if (run_shows_handler(scan, ran, released))
+			evidence = is_silent || worker_has_exited(scan, ran) ? HANDLER_GONE : HANDLER_PRESENT;
+	}
+	return evidence;
 }
 
 /* Return the kind of problem to report, or NULL if the jobs are now just waiting for their turn. */
 static const char *
-diagnose(const ProblemScan *scan, const UnrunnableJobs *jobs)
+diagnose(const ProblemScan *scan, UnrunnableJobs *jobs)
 {
 	UnrunnableName seen = unrunnable_names_find(jobs->stats->queue->slot, jobs->name);
-	bool ran_lately =
-		scan->now - seen.ran.at <= RECENT_RUN_USECS || find_running_worker(scan, seen.ran);
+	HandlerEvidence evidence;
 
 	/* The same worker can fail for some jobs and succeed for others, so only time will tell. */
 	if (!jobs->no_handler)
-		return seen.ran.at > seen.released.at + RECENT_RUN_USECS ? NULL : "no_transaction";
-	if (!(ran_lately && run_shows_handler(scan, seen.ran, seen.released)) &&
-		!active_job_shows_handler(scan, jobs, seen.released))
+		return seen.ran[0].at > seen.released.at + RECENT_RUN_USECS ? NULL : "no_transaction";
+	evidence = check_finished_runs(scan, &seen);
+	if (evidence != HANDLER_PRESENT)
+		evidence = max_int64(evidence, check_active_jobs(scan, jobs, seen.released));
+	if (evidence == HANDLER_UNSEEN)
 		return "no_handler";
+	jobs->had_handler = evidence == HANDLER_GONE;
 	if (scan->now - seen.released.at <= RELEASE_INTERVAL_USECS ||
 		find_running_worker(scan, seen.released))
-		return "partial_handler";
-	return NULL;
+		return jobs->had_handler ? "no_handler" : "partial_handler";
+
+	/* If the handler ran after the last release, expect its worker's successor to have it too. */
+	return jobs->had_handler && seen.released.at > seen.ran[0].at ? "no_handler" : NULL;
 }
 
 /*
@@ -194,7 +265,8 @@ report_unrunnable_jobs(ProblemScan *scan, const UnrunnableJobs *jobs, const char
 	problem->njobs = jobs->njobs;
 	problem->since = jobs->since;
 	problem->nwaiting = jobs->nbehind;
-	problem->is_escalated = scan->now - jobs->since >= UNRUNNABLE_GRACE_USECS;
+	/* However old the jobs are, a deploy gets RECENT_RUN_USECS to replace the handler's worker. */
+	problem->is_escalated = scan->now - jobs->since >= UNRUNNABLE_GRACE_USECS && !jobs->had_handler;
 	problem->more_jobs = true;
 	problem->more_waiting = jobs->group_key != NULL;
 	if (jobs->no_handler)

@@ -85,7 +85,7 @@ jobq_explain_queue(PG_FUNCTION_ARGS)
 	explain_server(&list);
 	explain_limits(&list, queue, 0);
 	explain_executors(&list, db, queue);
-	explain_workers(&list, db, queue, NO_WORKER_THRESHOLD_USECS);
+	explain_workers_promptly(&list, 0, db, queue);
 	explain_oldest_job(&list, db, queue);
 	explain_handlers(&list, queue);
 	explain_last_dequeue(&list, queue);

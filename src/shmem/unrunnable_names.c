@@ -43,7 +43,7 @@ find_entry(QueueSlot *slot, uint32 name_hash)
 static TimestampTz
 last_used_at(const UnrunnableName *entry)
 {
-	return Max(entry->released.at, entry->ran.at);
+	return Max(entry->released.at, entry->ran[0].at);
 }
 
 /* Add an entry, evicting the least recently used one if necessary. Requires the mutex. */
@@ -60,6 +60,19 @@ add_entry(QueueSlot *slot, uint32 name_hash)
 				entry = &slot->unrunnable_names[i];
 	*entry = (UnrunnableName) {.name_hash = name_hash};
 	return entry;
+}
+
+/* Put a run first, replacing its worker's previous run or the oldest one. Requires the mutex. */
+static void
+add_run(UnrunnableName *entry, WorkerSighting run)
+{
+	int i = 0;
+
+	while (i < MAX_RUNNERS_PER_NAME - 1 && entry->ran[i].worker_hash != run.worker_hash)
+		i++;
+	for (; i > 0; i--)
+		entry->ran[i] = entry->ran[i - 1];
+	entry->ran[0] = run;
 }
 
 /*
@@ -83,7 +96,7 @@ unrunnable_names_record(QueueSlot *slot, const text *name, const text *worker, N
 	if (event == NAME_NO_HANDLER || event == NAME_NO_TRANSACTION)
 		entry->released = sighting;
 	else if (entry)
-		entry->ran = sighting;
+		add_run(entry, sighting);
 	if (event == NAME_NO_HANDLER && entry->no_handler_since == 0)
 		entry->no_handler_since = now;
 	SpinLockRelease(&slot->mutex);
@@ -132,5 +145,11 @@ worker_sighting(const char *worker, TimestampTz at)
 bool
 worker_sighting_matches(WorkerSighting sighting, const WorkerReport *report)
 {
-	return sighting.worker_hash == hash_string(report->name) && report->started_at <= sighting.at;
+	return worker_sighting_has_name(sighting, report->name) && report->started_at <= sighting.at;
+}
+
+bool
+worker_sighting_has_name(WorkerSighting sighting, const char *worker)
+{
+	return sighting.worker_hash == hash_string(worker);
 }

@@ -19,5 +19,6 @@ extern UnrunnableName unrunnable_names_find(QueueSlot *slot, const char *name);
 extern int unrunnable_names_read(QueueSlot *slot, UnrunnableName *names);
 extern WorkerSighting worker_sighting(const char *worker, TimestampTz at);
 extern bool worker_sighting_matches(WorkerSighting sighting, const WorkerReport *report);
+extern bool worker_sighting_has_name(WorkerSighting sighting, const char *worker);
 
 #endif

@@ -34,7 +34,7 @@
  * A role gets another slot only if the free slots outnumber those it already owns in this database.
  * Otherwise, it overwrites its own oldest report, so it can't crowd out other roles by making up
  * worker names. We reuse the oldest free slot first, because the worker behind an expired report
- * may still hold leases.
+ * may still hold leases, and worker_reports_read_stopped() needs the recent shutdown reports.
  */
 static WorkerReport *
 find_slot(const WorkerReport *report, TimestampTz real_now)
@@ -55,7 +55,9 @@ find_slot(const WorkerReport *report, TimestampTz real_now)
 		{
 			if (is_own && strcmp(slot->name, report->name) == 0)
 				slot->reusable_at = 0;
-			if (unused == NULL || slot->reusable_at <= unused->reusable_at)
+			if (unused == NULL || slot->reusable_at < unused->reusable_at ||
+				(slot->reusable_at == unused->reusable_at &&
+				 slot->last_heartbeat_at <= unused->last_heartbeat_at))
 				unused = slot;
 			nunused++;
 		}
@@ -168,4 +170,29 @@ worker_reports_read(DbSlot *db, int *n)
 			copies[(*n)++] = jobq_worker_reports[i];
 	LWLockRelease(&jobq_shared->worker_lock);
 	return copies;
+}
+
+/*
+ * Return the names of this database's workers that have reported their shutdown since the given
+ * time, unless their slots have been reused. They may still be finishing their last jobs.
+ */
+List *
+worker_reports_read_stopped(DbSlot *db, TimestampTz since)
+{
+	List *names = NIL;
+
+	for (int i = 0; i < jobq_max_workers; i++)
+	{
+		const WorkerReport *slot = &jobq_worker_reports[i];
+		char name[sizeof(slot->name)] = "";
+
+		LWLockAcquire(&jobq_shared->worker_lock, LW_SHARED);
+		if (slot->db_oid == MyDatabaseId && slot->ext_oid == db->ext_oid && slot->nqueues == 0 &&
+			slot->last_heartbeat_at >= since)
+			strlcpy(name, slot->name, sizeof(name));
+		LWLockRelease(&jobq_shared->worker_lock);
+		if (name[0] != '\0')
+			names = lappend(names, pstrdup(name));
+	}
+	return names;
 }

@@ -2,6 +2,8 @@
 #ifndef JOBQ_WORKER_REPORTS_H
 #define JOBQ_WORKER_REPORTS_H
 
+#include "nodes/pg_list.h"
+
 #include "shmem/shmem.h"
 
 /*
@@ -23,6 +25,7 @@ extern bool worker_report_store(const WorkerReport *report);
 extern bool worker_report_has_queue(const WorkerReport *report, int32 queue_id);
 extern void worker_report_record_crash(const char *name, int32 queue_id);
 extern WorkerReport *worker_reports_read(DbSlot *db, int *n);
+extern List *worker_reports_read_stopped(DbSlot *db, TimestampTz since);
 
 /* Is the worker's next report overdue? Note that it may still be extending its leases. */
 static inline bool

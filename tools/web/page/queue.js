@@ -203,6 +203,14 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 		return reasonRow('completed', 'No commands are waiting to start.');
 	if (rows.length === 0 && !q.reads && q.group_concurrency && q.ready > 0)
 		return reasonRow('notice', 'Ready jobs are waiting for workers or a group limit.');
+	const out = workers.filter((w) => w.state === 'draining' || w.state === 'silent').length;
+	if (rows.length === 0 && q.ready > 0 && !q.runs_commands && (out > 0 || workers.length === 0))
+		return reasonRow('notice', 'Ready jobs are waiting for a worker.', [
+			out > 0
+				? `Draining or silent: ${out} of ${pluralize(workers.length, 'worker')}. `
+				: 'No worker is active or registered. ',
+			workersLink(),
+		]);
 	return rows.length > 0
 		? rows
 		: reasonRow(

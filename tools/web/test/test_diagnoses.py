@@ -69,3 +69,39 @@ def test_drained_and_lagging_queues_are_recognizable_at_any_width(web, open_page
     page.wait_for_text(f"No worker for {drained}")
     maybe_take_pictures(page, "drained-workers")
     assert all(page.in_view(t) for t in page.driver.find_elements("css selector", ".tile"))
+
+
+def test_removed_handler_is_listed_before_its_backlog(web, open_page):
+    web.set_for_database("jobq.test", "on")
+    web.queue("mail")
+    web.sql("SELECT jobq.enqueue('mail', name => 'digest') FROM generate_series(1, 9)")
+    web.sql("SELECT jobq.test_clock('3 min')")
+    web.sql("SELECT jobq.report_worker(w, '{mail}') FROM unnest('{old,new}'::text[]) w")
+    claim = "FROM jobq.dequeue('mail', worker => %s)"
+    web.sql(f"SELECT jobq.release(job_id, token, no_handler => true) {claim}", "new")
+    web.sql(f"SELECT jobq.complete(job_id, token) {claim}", "old")
+    web.sql("SELECT jobq.report_worker('old', '{mail}', stopped => true)")
+
+    page = open_page()
+    page.wait_for_text("mail is falling behind")
+    cause, symptom = (row.text for row in page.driver.find_elements("css selector", ".problem"))
+    assert "No worker on mail has a handler for digest" in cause
+    assert "oldest job" in cause
+    assert "falling behind" in symptom
+    maybe_take_pictures(page, "removed-handler")
+
+
+def test_queue_does_not_promise_workers_that_it_lacks(web, open_page):
+    web.set_for_database("jobq.test", "on")
+    web.queue("mail")
+    web.sql("SELECT jobq.enqueue('mail')")
+    page = open_page(screen="queue/mail")
+    page.wait_for_text("No worker is active or registered")
+
+    web.sql("SELECT jobq.report_worker(w, '{mail}') FROM unnest('{a,b,killed}'::text[]) w")
+    web.sql("SELECT jobq.drain_worker('a'), jobq.drain_worker('b')")
+    web.sql("SELECT jobq.dequeue('mail', lease => '1 hour', worker => 'killed')")
+    web.sql("SELECT jobq.enqueue('mail')")
+    page.wait_for_text("Draining or silent: 2 of 3 workers")
+    assert "will start" not in page.text()
+    maybe_take_pictures(page, "drained-and-killed")
