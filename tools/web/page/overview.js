@@ -32,7 +32,6 @@ import {
 	epochSeconds,
 	formatAge,
 	formatDuration,
-	formatNumber,
 	formatRounded,
 	pluralize,
 	sum,

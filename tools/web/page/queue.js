@@ -155,8 +155,8 @@ function limitsButton(q) {
 	});
 }
 
-// Explains why jobs wait or fail, based on the queue's problems, the explain_queue() output, and any
-// groups that are at their concurrency limit.
+// Explains why jobs wait or fail, based on the queue's problems, the explain_queue() output, and
+// any groups that are at their concurrency limit.
 function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, workers }) {
 	const queueProblems = problems
 		.filter((p) => p.queue === q.queue && (p.waiting || p.severity !== 'notice'))

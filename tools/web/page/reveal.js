@@ -4,7 +4,7 @@
 import { h } from './dom.js';
 import { MASK } from './secrets.js';
 
-/** @typedef {{ id?: string, name?: string }} Subject A job's row, or a schedule's, which has no id. */
+/** @typedef {{ id?: string, name?: string }} Subject A job, or a schedule, which has no id. */
 
 let revealed = '';
 

@@ -111,8 +111,16 @@ function maskedText(original) {
 }
 
 // Matches a comment, a quoted name, or any kind of string, which may be truncated.
-const SQL_PART =
-	/--.*|"[^"]*"|\/\*[^]*?(?:\*\/|$)|(\$(?:[a-z_]\w*)?\$)([^]*?)(\1|$)|\bE'(?:[^'\\]|\\.|'')*'?|'(?:[^']|'')*'?/gi;
+const SQL_PART = new RegExp(
+	[
+		/--.*|\/\*[^]*?(?:\*\/|$)|"[^"]*"/,
+		/(\$(?:[a-z_]\w*)?\$)([^]*?)(\1|$)/,
+		/\bE'(?:[^'\\]|\\.|'')*'?|'(?:[^']|'')*'?/,
+	]
+		.map((form) => form.source)
+		.join('|'),
+	'gi',
+);
 // These match what names the literal that follows, as in token = '…', PASSWORD '…' or 'token', '…'.
 const SQL_KEYS = [
 	/([\w-]+)["']?\s*(?:(?:=>|:?=|\sTO\s)\s*(?:[\w.]*\(\s*)*)?$/i,

@@ -48,8 +48,8 @@ export interface DashboardUser {
 export interface DashboardOptions<Req> {
 	/**
 	 * Identifies the user, and is called for every request. Returning anything other than a valid
-	 * user, or throwing an error whose `status` or `statusCode` is 401, 403 or a redirect, denies the
-	 * request with status 403. Other errors are reported as an outage, with status 503.
+	 * user, or throwing an error whose `status` or `statusCode` is 401, 403 or a redirect, denies
+	 * the request with status 403. Other errors are reported as an outage, with status 503.
 	 */
 	authorize: (
 		request: Req,

@@ -11,8 +11,8 @@ import psycopg
 from django.db import connection, connections
 from django.tasks import task
 from django.test import TransactionTestCase
-from jobq.django._handler import database_url
 from jobq._worker.django_pools import prepare_pools
+from jobq.django._handler import database_url
 from psycopg_pool import ConnectionPool
 
 from shop.test_guest import PID, answers, database, work
