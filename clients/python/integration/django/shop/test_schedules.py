@@ -74,7 +74,7 @@ class Schedules(TestCase):
         migrate({}, QUEUES=[])
         self.assertEqual(states(), {"trash": "active"})
         with self.assertRaisesMessage(CommandError, "already exists in queue 'billing'"):
-            migrate({"trash": TRASH | {"task": "shop.tasks.echo"}}, QUEUES=["default"])
+            migrate({"trash": {"task": "shop.tasks.hang", "cron": "@daily"}}, QUEUES=["default"])
 
     def test_a_schedule_can_be_removed_along_with_its_queue(self):
         migrate({"trash": TRASH})
@@ -108,6 +108,7 @@ class Schedules(TestCase):
             ({"task": empty_trash}, "dotted path"),
             ({"schedule": 30}, 'unknown option "schedule"'),
             ({"cron": 30}, "cron expression"),
+            ({"kwargs": {"dayz": 1}}, "unexpected keyword argument 'dayz'"),
             ({"args": "a"}, "args must be a list"),
             ({"kwargs": {"days": datetime.date.today()}}, "date"),
             ({"enabled": "no"}, "True or False"),

@@ -5,7 +5,9 @@ Projects can share a database but not a queue, so it is ours if we still have an
 """
 
 import contextlib
+import inspect
 import json
+from annotationlib import Format
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -80,6 +82,9 @@ def _parse(backend: Backend, name: str, entry: Any) -> Schedule:
     task = import_task(path).using(backend=backend.alias)
     if getattr(task, "unique_key", None) is not None:
         raise unschedulable(task.module_path, "unique_key")
+    # A decorator may supply arguments, so go by the outermost function.
+    signature = inspect.signature(task.func, follow_wrapped=False, annotation_format=Format.STRING)
+    signature.bind(*([None] if task.takes_context else []), *args, **kwargs)
     options |= {"name": name, "job_name": task.module_path, **job_options(task, args, kwargs)}
     non_null_arguments(options)  # checks their types
     payload = pack_to_jsonb(normalize_json({"args": args, "kwargs": kwargs}), "payload")
