@@ -5,7 +5,7 @@ import sys
 
 from django.tasks.exceptions import InvalidTask
 from django.test import TestCase, TransactionTestCase
-from jobq.django._backend import task_limits
+from jobq.django._task import task_limits
 from jobq.django.testing import run_tasks
 
 from shop.models import Order

@@ -23,7 +23,7 @@ from django.db import connection, connections, transaction
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
 from django.utils import timezone, translation
-from jobq.django import JobError, _backend
+from jobq.django import JobError, _task
 from jobq.django._handler import database_url
 from jobq.django.testing import reset_tasks, run_tasks
 
@@ -216,7 +216,7 @@ class InTransaction(RunTasks, TestCase):
         self.assertIs(reloaded(first).errors[0].exception_class, JobError)
 
     def test_unique_keys_belong_to_one_task_and_need_a_conflict_policy(self):
-        self.enterContext(mock.patch.dict(_backend._incomplete_keys))
+        self.enterContext(mock.patch.dict(_task.incomplete_keys))
 
         def keyed(task, **options):
             return dataclasses.replace(task, unique_key=lambda value: value, **options)

@@ -8,7 +8,7 @@ import json
 import re
 import warnings
 from collections.abc import Iterator
-from typing import Any, get_args
+from typing import Any
 
 from django.apps import apps
 from django.conf import settings
@@ -30,24 +30,23 @@ from .._db.queue_settings import QueueOptions
 from .._db.value_check import to_jsonb
 from .._db.values import Key, to_sql_param
 from .._job import middleware as _middleware
-from .._job.backoff import check_backoff
 from .._job.middleware import NewJob
 from .._job.run import DEFAULT_PRIORITY
-from .._literals import AfterDead
 from ..errors import ResultDropped
 from . import _stored
-from ._task import Task, TaskResult, call_arguments, import_task, job_options
+from ._task import (
+    KEY_OPTIONS,
+    Task,
+    TaskResult,
+    call_arguments,
+    import_task,
+    incomplete_keys,
+    job_options,
+)
 
 QUEUE_DEFAULTS = {"max_attempts": 1}  # Django tasks aren't retried by default
 MIDDLEWARE_OPTIONS = ("around_job", "around_enqueue")
-KEY_OPTIONS = ("on_conflict", "unique_for")
 MAX_KEY_BYTES = 256
-_AFTER_DEAD_VALUES = (None, *get_args(AfterDead))
-
-# The limits of the tasks that this process has defined, by their paths.
-task_limits: dict[str, dict[str, Any]] = {}
-# The backends of those that have a unique key, but don't say what happens to a duplicate.
-_incomplete_keys: dict[str, str] = {}
 
 
 def _unique_key(path: str, key: Key) -> str:
@@ -132,31 +131,6 @@ class Backend(BaseTaskBackend):
                 " task idempotent. If your tasks' data is in that database too, add"
                 f" 'holds_task_data': True to the OPTIONS of TASKS[{self.alias!r}]."
             )
-        for name in ("group_key", "unique_key"):
-            key = getattr(task, name, None)
-            if key is not None and not callable(key):
-                raise InvalidTask(f"{name} must be a function that takes the task's arguments.")
-        if getattr(task, "on_conflict", None) not in (None, "keep", "replace", "error"):
-            raise InvalidTask("on_conflict must be 'keep', 'replace' or 'error'.")
-        for name in KEY_OPTIONS:
-            if getattr(task, name, None) is not None and task.unique_key is None:
-                raise InvalidTask(f"{name} requires unique_key.")
-        limits = {name: getattr(task, name, None) for name in ("max_attempts", "timeout")}
-        if not isinstance(limits["max_attempts"], int | None):
-            raise InvalidTask("max_attempts must be an integer.")
-        for name in ("timeout", "expires_in"):
-            if not isinstance(getattr(task, name, None), str | datetime.timedelta | None):
-                raise InvalidTask(f"{name} must be an interval such as '5 min', or a timedelta.")
-        if getattr(task, "after_dead", None) not in _AFTER_DEAD_VALUES:
-            raise InvalidTask("after_dead must be 'wait', 'cancel' or 'run'.")
-        try:
-            check_backoff(task.module_path, getattr(task, "backoff", None))
-        except TypeError as error:
-            raise InvalidTask(str(error)) from None
-        if getattr(task, "unique_key", None) and not (task.on_conflict or task.unique_for):
-            _incomplete_keys.setdefault(task.module_path, self.alias)
-        if any(limits.values()):
-            task_limits.setdefault(task.module_path, limits)
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Enqueues the task in the current database transaction, and returns its `TaskResult`."""
@@ -214,9 +188,9 @@ class Backend(BaseTaskBackend):
             plan = send_jobs(function, queue, defaults, [text], [headers], options, read)
             return guarded_enqueue.run_plan(connections[self.database], plan)
 
-        chain = _middleware.build_chain(self.middleware("around_enqueue"))
-        if not chain:
+        if self._middleware["around_enqueue"] == []:
             return send(payload, headers)
+        chain = _middleware.build_chain(self.middleware("around_enqueue"))
         job = NewJob(task.module_path, queue, json.loads(payload), headers, scheduled)
         with _middleware.run_enqueue_middleware(chain, [job]):
             return send(to_jsonb(job.payload, "payload"), job.headers)
@@ -322,7 +296,7 @@ class Backend(BaseTaskBackend):
             yield checks.Error(f"reuse_threads in {name} must be True or False.", id="jobq.E005")
         if urls := getattr(settings, "ROOT_URLCONF", None):
             importlib.import_module(urls)  # defines the views' tasks, if no other check has yet
-        for path in [path for path, alias in _incomplete_keys.items() if alias == self.alias]:
+        for path in [path for path, alias in incomplete_keys.items() if alias == self.alias]:
             yield checks.Warning(
                 f"{path} has a unique_key, but neither on_conflict nor unique_for, so enqueueing it"
                 " with a key fails.",

@@ -36,8 +36,8 @@ from .._worker.job_result import drop_result
 from .._worker.results import MAX_UNHANDLED_NAMES
 from ..errors import Discard, Snooze, raise_if_outcome, unwrap_exception_group
 from . import _stored
-from ._backend import Backend, task_limits
-from ._task import WRONG_PAYLOAD, TaskContext, call_arguments, import_task
+from ._backend import Backend
+from ._task import WRONG_PAYLOAD, TaskContext, call_arguments, import_task, task_limits
 
 # Copied for each attempt, to avoid the signature inspection in Definition's constructor.
 _DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")

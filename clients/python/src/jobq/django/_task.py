@@ -1,6 +1,7 @@
 """Django's task classes, extended with jobq's features."""
 
 import dataclasses
+import datetime
 from collections.abc import Callable, Iterable
 from typing import Any, Literal, Self, cast
 
@@ -11,6 +12,7 @@ from django.utils.module_loading import import_string
 
 from .._db.json import unpack
 from .._db.values import Key
+from .._job.backoff import check_backoff
 from .._job.job import Job
 from .._job.run import DEFAULT_PRIORITY, Backoff
 from .._literals import AbortReason, AfterDead
@@ -18,6 +20,13 @@ from .._text import Interval
 from ..errors import ResultDropped
 
 type Dependency = base.TaskResult | str | int
+
+KEY_OPTIONS = ("on_conflict", "unique_for")
+
+# The limits of the tasks that this process has defined, by their paths.
+task_limits: dict[str, dict[str, Any]] = {}
+# The backends of those that have a unique key, but don't say what happens to a duplicate.
+incomplete_keys: dict[str, str] = {}
 
 WRONG_PAYLOAD = (
     'the payload of a Django task must have the form {"args": [...], "kwargs": {...}}, where both'
@@ -74,6 +83,36 @@ class Task(base.Task):
     """The IDs of the tasks that this task waits for. Set it with `using`."""
     after_dead: AfterDead | None = None
     """What happens if one of those tasks fails. Set it with `using`."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self._check_options()
+        if self.unique_key and not (self.on_conflict or self.unique_for):
+            incomplete_keys.setdefault(self.module_path, self.backend)
+        if self.max_attempts or self.timeout:
+            limits = {"max_attempts": self.max_attempts, "timeout": self.timeout}
+            task_limits.setdefault(self.module_path, limits)
+
+    def _check_options(self) -> None:
+        for name in ("group_key", "unique_key"):
+            if (key := getattr(self, name)) is not None and not callable(key):
+                raise InvalidTask(f"{name} must be a function that takes the task's arguments.")
+        if self.on_conflict not in (None, "keep", "replace", "error"):
+            raise InvalidTask("on_conflict must be 'keep', 'replace' or 'error'.")
+        for name in KEY_OPTIONS:
+            if getattr(self, name) is not None and self.unique_key is None:
+                raise InvalidTask(f"{name} requires unique_key.")
+        if not isinstance(self.max_attempts, int | None):
+            raise InvalidTask("max_attempts must be an integer.")
+        for name in ("timeout", "expires_in"):
+            if not isinstance(getattr(self, name), str | datetime.timedelta | None):
+                raise InvalidTask(f"{name} must be an interval such as '5 min', or a timedelta.")
+        if self.after_dead not in (None, "wait", "cancel", "run"):
+            raise InvalidTask("after_dead must be 'wait', 'cancel' or 'run'.")
+        try:
+            check_backoff(self.module_path, self.backoff)
+        except TypeError as error:
+            raise InvalidTask(str(error)) from None
 
     def using(
         self,
