@@ -146,6 +146,14 @@ WHERE jobq._require_unchanged($1::jsonb) AND jobq._require(NOT EXISTS (
 		WHERE r.schedule = $1::jsonb ->> 'name' AND r.outcome = 'enqueued' AND r.at = r.scheduled_at
 			AND r.at BETWEEN ($1::jsonb ->> 'as_of')::timestamptz AND jobq.clock()),
 	format('someone has run schedule "%s" in the meantime', $1::jsonb ->> 'name'))
+	AND jobq._require(NOT EXISTS (
+		SELECT FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) old, jobq.commands c,
+			jobq.job(c.job_id) new
+		WHERE starts_with(old.queue, 'sql@') AND c.command = (SELECT o.command FROM jobq.commands o
+				WHERE o.job_id = (SELECT ($1::jsonb ->> 'job_id')::bigint))
+			AND (new.queue, new.payload) = (old.queue, old.payload) AND new.job_id <> old.job_id
+			AND new.enqueued_at BETWEEN ($1::jsonb ->> 'as_of')::timestamptz AND jobq.clock()),
+	'someone has enqueued the same command in the meantime')
 
 --- close_batch enqueue
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result

@@ -2,14 +2,15 @@
 // What a confirmation dialog must look up about an action: which SQL it runs, or which other jobs
 // it cancels. Many screens offer the same actions, so this depends only on the call.
 
-import { fetchIfAllowed, fetchRows, runsCommands } from './api.js';
+import { fetchRows, runsCommands } from './api.js';
 import { code, faint } from './components.js';
 import { h } from './dom.js';
 import { formatCapped, pluralize } from './format.js';
 
 /**
  * @typedef {{ job_id?: string, job_ids?: string[], name?: string }} Target
- * @typedef {{ sql: string, payload: string | null, truncated: boolean, jobs: number }} Command
+ * @typedef {{ sql: string, payload: string | null }} Texts
+ * @typedef {Texts & { truncated: boolean, jobs: number, unmasked: Texts }} Command
  * @typedef {Record<string, any>} Action As described at actionButton().
  */
 
@@ -27,26 +28,41 @@ export function commandWarning(call) {
 	return call.startsWith('cancel') ? 'Whatever a SQL command has already committed stays.' : '';
 }
 
+/** @type {(command: Command, showsCount: boolean, omitsPayload: boolean) => Element} */
+function commandEntry(command, showsCount, omitsPayload) {
+	const { sql, truncated, jobs, unmasked } = command;
+	const payload = !omitsPayload && command.payload;
+	const onAction = () =>
+		entry.replaceWith(commandEntry({ ...command, ...unmasked }, showsCount, omitsPayload));
+	const isMasked = sql !== unmasked.sql || (payload && payload !== unmasked.payload);
+	const entry = h(
+		'div',
+		null,
+		h('pre', { tabindex: '0' }, sql),
+		showsCount && faint(pluralize(jobs, 'job'), payload && ' · '),
+		payload && faint('Payload: ', code(payload)),
+		isMasked && [' ', h('button', { type: 'button', class: 'reveal', onAction }, 'Show')],
+		truncated && h('p', null, 'This is too long to show in full.'),
+	);
+	return entry;
+}
+
 /**
- * Lists the SQL and payloads that a call would run, unless the dashboard hides them.
- * @type {(call: string, target: Target) => Promise<unknown[]>}
+ * Lists the SQL and payloads that a call would run, unless the dashboard hides them. `edits` means
+ * that the dialog has a field for the payload.
+ * @type {(call: string, target: Target, edits?: boolean) => Promise<unknown[]>}
  */
-export async function commandList(call, { job_id, job_ids = job_id ? [job_id] : [], name }) {
+export async function commandList(
+	call,
+	{ job_id, job_ids = job_id ? [job_id] : [], name },
+	edits = false,
+) {
 	if (!STARTS.includes(call)) return [];
 	const values = job_ids.length > 0 ? { job_ids: job_ids.slice(0, MAX_JOBS) } : { name };
 	/** @type {Command[]} */
 	const commands = (await fetchRows('commands', values)).rows;
 	const unlisted = commands.reduce((left, { jobs }) => left - jobs, job_ids.length);
-	const entries = commands.map(({ sql, payload, truncated, jobs }) =>
-		h(
-			'div',
-			null,
-			h('pre', { tabindex: '0' }, sql),
-			job_ids.length > 1 && faint(pluralize(jobs, 'job'), payload && ' · '),
-			payload && faint('Payload: ', code(payload)),
-			truncated && h('p', null, 'This is too long to show in full.'),
-		),
-	);
+	const entries = commands.map((command) => commandEntry(command, job_ids.length > 1, edits));
 	return entries.length > 0 && unlisted > 0
 		? [...entries, h('p', null, `And ${pluralize(unlisted, 'more job')}.`)]
 		: entries;
@@ -60,10 +76,11 @@ export async function withConsequences(action) {
 	const { call, queue, values, label } = action;
 	let { prompt } = action;
 	if (call === 'cancel_job') {
-		const { rows } = await fetchIfAllowed('descendants', { job_id: values.job_id });
-		const { jobs = 0, more = false } = rows[0] ?? {};
-		const others = `${formatCapped(jobs, more)} child job${jobs === 1 ? '' : 's'}`;
-		if (jobs > 0) prompt = `Cancel job ${values.job_id} and ${others}?`;
+		// The count fails if the role cannot read one of them, which must not prevent the cancel.
+		const { rows } = await fetchRows('descendants', values).catch(() => ({ rows: [{}] }));
+		const { jobs, more } = rows[0];
+		const counted = jobs > 0 && `${formatCapped(jobs, more)} child job${jobs === 1 ? '' : 's'}`;
+		if (jobs !== 0) prompt = `Cancel job ${values.job_id} and ${counted || 'any child jobs'}?`;
 	}
 	if (!runsCommands(queue)) return { ...action, prompt };
 	// "Edit payload" offers a retry as its alternative.
@@ -74,6 +91,6 @@ export async function withConsequences(action) {
 			prompt ||
 			(RETRIES.includes(call) && `${label}${values.job_id ? ` job ${values.job_id}` : ''}?`),
 		about: [prompt && action.about, ' ', commandWarning(mainCall)],
-		details: await commandList(mainCall, values),
+		details: await commandList(mainCall, values, Boolean(action.inputs)),
 	};
 }

@@ -204,6 +204,9 @@ export function jobButtons(job, { at, reasons, children }) {
 	const isWaiting = WAITING.includes(state);
 	// Only members of a command's role can add runs or choose a payload, and no grant changes that.
 	const maySteer = !runsCommands(queue) || hasPrivilege(queue, 'enqueue');
+	// A command's scheduled run always gets the schedule's payload.
+	const hasOwnPayload = !(commandSchedule(queue) && /^ {4}"schedule":/m.test(job.headers));
+	const mayEdit = session.payloads && maySteer && hasOwnPayload;
 	return buttonGroup(
 		isDead &&
 			!reasons.some((r) => r.fix_function === 'unblock_group') &&
@@ -219,7 +222,7 @@ export function jobButtons(job, { at, reasons, children }) {
 				icon: 'play',
 			}),
 		isWaiting && rescheduleButton(job, at),
-		session.payloads && maySteer && (isWaiting || isDead) && editPayloadButton(job, children),
+		mayEdit && (isWaiting || isDead) && editPayloadButton(job, children),
 		isWaiting || state === 'active' ? cancelButton(job, children) : deleteButton(job),
 	);
 }

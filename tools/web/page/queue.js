@@ -201,16 +201,21 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 	}
 	if (rows.length === 0 && q.runs_commands && q.ready === 0)
 		return reasonRow('completed', 'No commands are waiting to start.');
-	if (rows.length === 0 && !q.reads && q.group_concurrency && q.ready > 0)
-		return reasonRow('notice', 'Ready jobs are waiting for workers or a group limit.');
+	// A problem such as dead jobs doesn't explain why others are waiting.
+	const unexplained =
+		q.ready > 0 && rows.length === queueProblems.filter((p) => !p.waiting).length;
 	const out = workers.filter((w) => w.state === 'draining' || w.state === 'silent').length;
-	if (rows.length === 0 && q.ready > 0 && !q.runs_commands && (out > 0 || workers.length === 0))
-		return reasonRow('notice', 'Ready jobs are waiting for a worker.', [
+	if (unexplained && !q.reads && q.group_concurrency) {
+		rows.push(reasonRow('notice', 'Ready jobs are waiting for workers or a group limit.'));
+	} else if (unexplained && !q.runs_commands && (out > 0 || workers.length === 0)) {
+		const who =
 			out > 0
 				? `Draining or silent: ${out} of ${pluralize(workers.length, 'worker')}. `
-				: 'No worker is active or registered. ',
-			workersLink(),
-		]);
+				: 'No worker is active or registered. ';
+		rows.push(
+			reasonRow('notice', 'Ready jobs are waiting for a worker.', [who, workersLink()]),
+		);
+	}
 	return rows.length > 0
 		? rows
 		: reasonRow(

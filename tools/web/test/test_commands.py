@@ -288,3 +288,20 @@ def test_a_past_run_can_be_run_again_once(web, open_page):
     session = web.sign_in("app")
     assert "in the meantime" in str(web.call("rerun", request | {"as_of": before}, session))
     assert "Wait for that job to finish" in str(web.call("rerun", request, session))
+
+
+def test_a_one_off_command_is_shown_and_run_again_once(web, open_page):
+    web.sql("GRANT USAGE ON SCHEMA jobq TO app")
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.create_queue TO app; SET ROLE app")
+    [(job,)] = web.sql("SELECT jobq.enqueue_sql(%s)", "SELECT 'pwd=hunter2'")
+    wait_for_job(web, job, "state = 'completed'")
+    page = open_page("app", f"job/{job}")
+    page.click("Run again")
+    dialog = page.get("dialog", "pwd=•••")
+    check_screen(page, "command-rerun")
+    page.click("Show", dialog)
+    page.get("dialog", "pwd=hunter2")
+    web.sql("SELECT jobq.rerun(%s)", job)
+    web.sql("RESET ROLE")
+    page.click("Run again", dialog)
+    page.wait_for_text("someone has enqueued the same command in the meantime")

@@ -48,3 +48,22 @@ def test_a_field_search_looks_inside_lists(web):
     count = "SELECT count(job_id) FROM jobq._list_jobs('mail', has_fields => %s)"
     for fields, jobs in ('{"ids": "501"}', 2), ('{"ids.1": "7"}', 1), ('{"args": "4711"}', 2):
         assert web.sql(count, fields) == [(jobs,)]
+
+
+def test_a_member_that_the_role_cannot_read_does_not_prevent_a_cancel(web, open_page):
+    web.queue("mail")
+    [(batch, _)] = web.sql("SELECT jobq.open_batch('mail'), jobq.create_queue('other')")
+    web.sql("SELECT jobq.enqueue('other', batch => %s)", batch)
+    page = open_page(screen=f"job/{batch}")
+    page.confirm("Cancel job")
+    page.wait_for_text("Job cancelled.")
+
+
+def test_dead_jobs_do_not_hide_why_others_wait(web, open_page):
+    web.queue("mail")
+    add_dead_jobs(web, 1, "boom")
+    web.sql("SELECT jobq.enqueue('mail')")
+    page = open_page(screen="queue/mail")
+    page.wait_for_text("failed permanently")
+    page.wait_for_text("Ready jobs are waiting for a worker")
+    maybe_take_pictures(page, "queue-with-dead-jobs")

@@ -81,7 +81,7 @@ class Outbox(SimpleTestCase):
         results = jobs.execute("SELECT result FROM jobq.jobs").fetchall()
         self.assertEqual(results, [("confirmed to grace",)])
 
-        schedule = {"task": "shop.tasks.echo", "cron": "@daily"}
+        schedule = {"task": "shop.tasks.hang", "cron": "@daily"}
         options = f"TASKS['default']['OPTIONS'] = {dict(schedules={'daily': schedule})}"
         (directory / "misplaced.py").write_text(settings + options)
         command = [sys.executable, "manage.py", "migrate", "--settings=misplaced"]
