@@ -243,7 +243,8 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 SELECT left(c.sql, 20000) AS sql, left(nullif(c.payload, '{}')::text, 2000) AS payload,
 	length(c.sql) > 20000 OR length(c.payload::text) > 2000 AS truncated, count(*) AS jobs
 FROM (
-		SELECT coalesce(s.command, (SELECT c.command FROM jobq.commands c WHERE c.job_id = j.job_id)),
+		SELECT coalesce(s.command,
+				(SELECT c.command FROM jobq.commands c WHERE c.job_id = j.job_id)),
 			CASE WHEN s.command IS NOT NULL AND j.headers ? 'schedule' THEN s.payload
 				ELSE j.payload END
 		FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i

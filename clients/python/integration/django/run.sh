@@ -30,8 +30,8 @@ example()
 example_has_schedule()
 {
 	jobq_sql 'CREATE DATABASE reports OWNER developer' && example migrate &&
-		example makemigrations --check &&
-		PGDATABASE=reports jobq_sql "SELECT name, timezone, payload -> 'kwargs' FROM jobq.schedules" |
+		example makemigrations --check && PGDATABASE=reports \
+		jobq_sql "SELECT name, timezone, payload -> 'kwargs' FROM jobq.schedules" |
 		grep -Fx 'delete-old-reports|Europe/Berlin|{"days": 90}'
 }
 
