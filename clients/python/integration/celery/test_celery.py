@@ -463,12 +463,13 @@ def test_delayed_task_for_a_new_queue_joins_a_sqlalchemy_transaction():
 
 
 def test_a_transaction_survives_a_task_that_is_too_large():
+    sql("SELECT jobq.create_queue('small', max_payload_bytes => 2000)")
     engine = sqlalchemy.create_engine("postgresql+psycopg:///shop", poolclass=sqlalchemy.NullPool)
     for db in psycopg.connect("dbname=shop"), sqlalchemy.orm.Session(engine):
         with db, jobq.celery.using(db):
             before = tasks.add.delay(1, 1)
             with pytest.raises(Exception, match="too large") as caught:
-                tasks.add.delay("x" * 20_000_000, "")
+                tasks.add.apply_async(["x" * 2000, ""], queue="small")
             after = tasks.add.delay(2, 2)
             db.commit()
         assert jobq.errors.sqlstate(caught.value) == "JQ004"
